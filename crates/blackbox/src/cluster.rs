@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
 struct Process {
     host: usize,
     child: Child,
-    /// Whether the test has killed the process or told it to leave.
+    /// Whether the test has killed the process or ordered it to leave.
     dismissed: bool,
     log: File,
     /// The end of the log, if it is not a complete line.
@@ -82,14 +82,14 @@ impl Cluster {
         &self.history.members[self.index(host)]
     }
 
-    /// Returns the logs of the members that have not been killed or told to leave.
+    /// Returns the logs of the members that have not been killed or ordered to leave.
     pub(crate) fn live(&self) -> impl Iterator<Item = &MemberLog> {
         let all = self.processes.iter().zip(&self.history.members);
         all.filter(|(process, _)| !process.dismissed).map(|(_, member)| member)
     }
 
     /// Sends a command to the member on `host`.
-    pub(crate) fn tell(&mut self, host: usize, command: &Command) -> Result<()> {
+    pub(crate) fn send_command(&mut self, host: usize, command: &Command) -> Result<()> {
         let process = self.process(host);
         process.dismissed |= matches!(command, Command::Close);
         // The process may have been killed. `failures` reports one that has exited by itself.
@@ -127,7 +127,7 @@ impl Cluster {
                 namespaces.block(host, &peers)?;
             } else {
                 let addresses = peers.iter().map(|peer| self.network.address(*peer)).collect();
-                self.tell(host, &Command::Block(addresses))?;
+                self.send_command(host, &Command::Block(addresses))?;
             }
         }
         Ok(())
@@ -159,14 +159,14 @@ impl Cluster {
         }
     }
 
-    /// Declares that the live members are due to have received everything.
+    /// Marks the live members as survivors, which must have received every message owed to them.
     pub(crate) fn mark_survivors(&mut self) {
         for (process, member) in self.processes.iter().zip(&mut self.history.members) {
             member.survived = !process.dismissed;
         }
     }
 
-    /// Describes each member that has panicked, or exited without being told to.
+    /// Describes each member that has panicked or exited unexpectedly.
     pub(crate) fn failures(&mut self) -> Result<Vec<String>> {
         let mut failures = Vec::new();
         for index in 0..self.processes.len() {

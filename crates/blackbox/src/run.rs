@@ -19,9 +19,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 /// The deadline for each step of the recovery. Only a failing run waits this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pauses and partitions of this length, in milliseconds, end before anyone is excluded.
+/// Pauses and partitions of this length, in milliseconds, end before any member is excluded.
 const SHORT: Range<u64> = 200..1500;
 
 /// Pauses and partitions of this length, in milliseconds, usually cause an exclusion and a merge.
@@ -90,7 +90,7 @@ impl Run {
         for host in 0..HOSTS {
             self.start(host)?;
             let joined = |cluster: &Cluster| !cluster.member(host).views.is_empty();
-            self.cluster.wait_until(PATIENCE, |c| joined(c) || c.has_exited(host))?;
+            self.cluster.wait_until(STEP_TIMEOUT, |c| joined(c) || c.has_exited(host))?;
             ensure!(joined(&self.cluster), "a member did not join: {:?}", self.cluster.failures()?);
         }
         self.sleep(500..1000);
@@ -116,7 +116,7 @@ impl Run {
             }
             Fault::Leave => {
                 self.note(&format!("close {name}"))?;
-                self.cluster.tell(host, &Command::Close)?;
+                self.cluster.send_command(host, &Command::Close)?;
                 self.expect(&format!("{name} to close"), |cluster| cluster.has_exited(host))?;
                 self.cluster.kill(host)?;
                 self.start(host)?;
@@ -124,9 +124,9 @@ impl Run {
             Fault::SlowReader => {
                 self.note(&format!("slow down the reader of {name}"))?;
                 let delay = Duration::from_millis(self.rng.u64(3..30));
-                self.cluster.tell(host, &Command::ReadDelay(delay))?;
+                self.cluster.send_command(host, &Command::ReadDelay(delay))?;
                 self.sleep(1000..2500);
-                self.cluster.tell(host, &Command::ReadDelay(Duration::ZERO))?;
+                self.cluster.send_command(host, &Command::ReadDelay(Duration::ZERO))?;
             }
             Fault::Pause(millis) => {
                 self.note(&format!("pause {name}"))?;
@@ -167,7 +167,7 @@ impl Run {
         }
         self.sleep(500..1000);
         self.note("stop the load")?;
-        self.tell_all(&Command::StopLoad)?;
+        self.send_command_to_all(&Command::StopLoad)?;
         if !self.expect("all calls to return", |cluster| cluster.live().all(|m| m.idle))? {
             return Ok(());
         }
@@ -189,7 +189,7 @@ impl Run {
             let views_before = views(&self.cluster);
             let calls_before: Vec<usize> = self.cluster.live().map(|m| m.calls.len()).collect();
             self.note("confirm")?;
-            self.tell_all(&Command::Confirm)?;
+            self.send_command_to_all(&Command::Confirm)?;
             let returned = |cluster: &mut Cluster| {
                 cluster.live().zip(&calls_before).all(|(m, calls)| m.idle && m.calls.len() > *calls)
             };
@@ -211,7 +211,8 @@ impl Run {
 
     /// Waits until no message is outstanding. The final check reports those that remain.
     fn wait_for_deliveries(&mut self) -> Result<()> {
-        self.cluster.wait_until(PATIENCE / 3, |cluster| !check::has_losses(&cluster.history))?;
+        self.cluster
+            .wait_until(STEP_TIMEOUT / 3, |cluster| !check::has_losses(&cluster.history))?;
         Ok(())
     }
 
@@ -220,15 +221,20 @@ impl Run {
         self.note(&format!("start {}", self.cluster.member(host).name))
     }
 
-    fn tell_all(&mut self, command: &Command) -> Result<()> {
-        (0..HOSTS).try_for_each(|host| self.cluster.tell(host, command))
+    fn send_command_to_all(&mut self, command: &Command) -> Result<()> {
+        (0..HOSTS).try_for_each(|host| self.cluster.send_command(host, command))
     }
 
-    /// Waits for `condition`, and records a problem if it does not come to hold.
-    fn expect(&mut self, what: &str, condition: impl FnMut(&mut Cluster) -> bool) -> Result<bool> {
-        let holds = self.cluster.wait_until(PATIENCE, condition)?;
+    /// Waits for `condition`, and records a problem on timeout.
+    fn expect(
+        &mut self,
+        description: &str,
+        condition: impl FnMut(&mut Cluster) -> bool,
+    ) -> Result<bool> {
+        let holds = self.cluster.wait_until(STEP_TIMEOUT, condition)?;
         if !holds {
-            self.problems.push(format!("timed out after {PATIENCE:?} waiting for {what}"));
+            self.problems
+                .push(format!("timed out after {STEP_TIMEOUT:?} waiting for {description}"));
         }
         Ok(holds)
     }

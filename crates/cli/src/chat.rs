@@ -1,5 +1,6 @@
-//! `chat`: lines in, lines out. A line travels as a string object, as JGroups' Chat demo sends it,
-//! so that the two can talk; plain bytes of others are shown as well.
+//! `chat`: multicasts lines from standard input and prints received messages. Lines are sent as
+//! string objects, for compatibility with JGroups' Chat demo. Plain byte payloads are also
+//! displayed.
 
 use crate::args::ChatArgs;
 use crate::failure::Failure;
@@ -23,7 +24,8 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
             typed = lines.next_line() => match typed {
                 Ok(Some(text)) if text.is_empty() => {}
                 Ok(Some(text)) => {
-                    // Sending may wait for slow members; what they send must still be read.
+                    // Sending may block on slow members, so keep consuming their messages
+                    // meanwhile.
                     let line = Message::multicast(ObjectValue::Str(text));
                     let mut sending = Box::pin(ch.send(line));
                     loop {

@@ -1,4 +1,4 @@
-//! `counter`: one question to a counter that a cluster shares.
+//! `counter`: performs one operation on a distributed counter.
 
 use crate::args::{CounterAction, CounterArgs};
 use crate::failure::Failure;
@@ -8,22 +8,22 @@ use rgroups::{Counter, CounterError, Diagnose};
 use serde_json::json;
 use std::time::Duration;
 
-/// It has another value than the expected one.
-const OTHER_VALUE: u8 = 6;
+/// Exit code when `cas` finds a value other than the expected one.
+const CAS_MISMATCH: u8 = 6;
 
 /// Runs the command.
 pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
-    let asked = asked(a)?;
+    let operation = parse_operation(a)?;
     let mut signals = Signals::new()?;
     let s = &a.shared;
     let (ch, events) = join::join_on_top(&s.cluster, &s.join, "COUNTER").await?;
-    // Tells senders that this member does not receive messages.
+    // Signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {
         code = async {
             members::wait_for(s.members, s.join.timeout, &ch).await?;
             let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.within);
-            ask(&counter, asked, json).await.map_err(|e| failed(&a.counter, &e))
+            execute(&counter, operation, json).await.map_err(|e| failed(&a.counter, &e))
         } => code,
         code = signals.next() => Ok(code),
     };
@@ -31,9 +31,9 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
     outcome
 }
 
-/// What the words on the command line say.
+/// A counter operation with its operands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum Operation {
     Get,
     Set(i64),
     Add(i64),
@@ -42,23 +42,23 @@ enum Asked {
     Delete,
 }
 
-fn asked(a: &CounterArgs) -> Result<Asked, Failure> {
+fn parse_operation(a: &CounterArgs) -> Result<Operation, Failure> {
     Ok(match (a.action, &a.numbers[..]) {
-        (CounterAction::Get, []) => Asked::Get,
-        (CounterAction::Set, [value]) => Asked::Set(*value),
-        (CounterAction::Add, []) => Asked::Add(1),
-        (CounterAction::Add, [delta]) => Asked::Add(*delta),
+        (CounterAction::Get, []) => Operation::Get,
+        (CounterAction::Set, [value]) => Operation::Set(*value),
+        (CounterAction::Add, []) => Operation::Add(1),
+        (CounterAction::Add, [delta]) => Operation::Add(*delta),
         (CounterAction::Cas, [expected, update]) => {
-            Asked::Cas { expected: *expected, update: *update }
+            Operation::Cas { expected: *expected, update: *update }
         }
-        (CounterAction::Watch, []) => Asked::Watch(a.every),
-        (CounterAction::Delete, []) => Asked::Delete,
+        (CounterAction::Watch, []) => Operation::Watch(a.every),
+        (CounterAction::Delete, []) => Operation::Delete,
         (action, numbers) => {
             let (name, needs) = match action {
                 CounterAction::Get => ("get", "no number"),
                 CounterAction::Set => ("set", "one number"),
-                CounterAction::Add => ("add", "one number, or none"),
-                CounterAction::Cas => ("cas", "two numbers: what it must be, and what it becomes"),
+                CounterAction::Add => ("add", "at most one number"),
+                CounterAction::Cas => ("cas", "two numbers (expected and new value)"),
                 CounterAction::Watch => ("watch", "no number"),
                 CounterAction::Delete => ("delete", "no number"),
             };
@@ -67,19 +67,24 @@ fn asked(a: &CounterArgs) -> Result<Asked, Failure> {
     })
 }
 
-async fn ask(counter: &Counter, asked: Asked, json: bool) -> Result<u8, CounterError> {
-    let value = match asked {
-        Asked::Get => counter.get().await?,
-        Asked::Set(value) => counter.set(value).await.map(|()| value)?,
-        Asked::Add(delta) => counter.add_and_get(delta).await?,
-        Asked::Cas { expected, update } => {
-            let was = counter.compare_and_swap(expected, update).await?;
-            let swapped = was == expected;
-            told(counter.name(), if swapped { update } else { was }, Some(swapped), json);
-            return Ok(if swapped { 0 } else { OTHER_VALUE });
+async fn execute(counter: &Counter, operation: Operation, json: bool) -> Result<u8, CounterError> {
+    let value = match operation {
+        Operation::Get => counter.get().await?,
+        Operation::Set(value) => counter.set(value).await.map(|()| value)?,
+        Operation::Add(delta) => counter.add_and_get(delta).await?,
+        Operation::Cas { expected, update } => {
+            let previous = counter.compare_and_swap(expected, update).await?;
+            let swapped = previous == expected;
+            print_value(
+                counter.name(),
+                if swapped { update } else { previous },
+                Some(swapped),
+                json,
+            );
+            return Ok(if swapped { 0 } else { CAS_MISMATCH });
         }
-        Asked::Watch(every) => return watch(counter, every, json).await,
-        Asked::Delete => {
+        Operation::Watch(every) => return watch(counter, every, json).await,
+        Operation::Delete => {
             counter.delete().await?;
             if json {
                 output::object("counter", json!({"name": counter.name(), "deleted": true}));
@@ -87,7 +92,7 @@ async fn ask(counter: &Counter, asked: Asked, json: bool) -> Result<u8, CounterE
             return Ok(0);
         }
     };
-    told(counter.name(), value, None, json);
+    print_value(counter.name(), value, None, json);
     Ok(0)
 }
 
@@ -96,13 +101,13 @@ async fn watch(counter: &Counter, every: Duration, json: bool) -> Result<u8, Cou
     loop {
         let value = counter.get().await?;
         if last.replace(value) != Some(value) {
-            told(counter.name(), value, None, json);
+            print_value(counter.name(), value, None, json);
         }
         tokio::time::sleep(every).await;
     }
 }
 
-fn told(name: &str, value: i64, swapped: Option<bool>, json: bool) {
+fn print_value(name: &str, value: i64, swapped: Option<bool>, json: bool) {
     if json {
         let mut fields = json!({"name": name, "value": value});
         if let Some(swapped) = swapped {

@@ -1,21 +1,21 @@
-//! What went wrong, for the terminal and for `--json`.
+//! Command errors and their rendering as text and JSON.
 
 use rgroups::{ConfigError, ConfigReport, Diagnose, Diagnostic, Severity};
 use serde_json::{Value, json};
 use std::io::Write;
 
-/// The end of a command that did not do what it was asked to.
+/// The error of a failed command, with its exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: u8,
     rg: Option<&'static str>,
     message: String,
     hint: Option<String>,
-    /// Everything that is wrong with a configuration, in place of the message.
+    /// All findings about a configuration; printed instead of the message.
     report: Option<ConfigReport>,
 }
 
-/// A finding as JSON.
+/// Converts a configuration finding to JSON.
 pub(crate) fn finding(f: &Diagnostic) -> Value {
     let place = f.place();
     json!({
@@ -26,22 +26,22 @@ pub(crate) fn finding(f: &Diagnostic) -> Value {
 }
 
 impl Failure {
-    /// It failed at run time.
+    /// Creates a runtime failure (exit code 1).
     pub(crate) fn run(message: impl Into<String>) -> Self {
         Self { code: 1, rg: None, message: message.into(), hint: None, report: None }
     }
 
-    /// It was asked for something that makes no sense.
+    /// Creates a usage error (exit code 2).
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self { code: 2, ..Self::run(message) }
     }
 
-    /// A protocol or an attribute is wrong.
+    /// Creates an error for an invalid protocol or attribute (exit code 3).
     pub(crate) fn config(message: impl Into<String>) -> Self {
         Self { code: 3, ..Self::run(message) }
     }
 
-    /// A configuration cannot be used.
+    /// Converts a configuration error (exit code 3).
     pub(crate) fn config_error(e: &ConfigError) -> Self {
         let f = Self { code: 3, rg: Some(e.code()), hint: e.hint(), ..Self::run(e.to_string()) };
         match e {
@@ -55,30 +55,30 @@ impl Failure {
         }
     }
 
-    /// The cluster could not be joined.
+    /// Creates a failure to join the cluster (exit code 4).
     pub(crate) fn join(message: impl Into<String>) -> Self {
         Self { code: 4, ..Self::run(message) }
     }
 
-    /// With another exit code.
+    /// Overrides the exit code.
     pub(crate) fn exits(mut self, code: u8) -> Self {
         self.code = code;
         self
     }
 
-    /// With the stable code of an error of the library.
+    /// Sets the stable error code of the underlying library error.
     pub(crate) fn coded(mut self, rg: &'static str) -> Self {
         self.rg = Some(rg);
         self
     }
 
-    /// With something to try.
+    /// Adds a suggested remedy.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The message alone.
+    /// Returns the message without the code and hint.
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
@@ -87,7 +87,7 @@ impl Failure {
         self.code
     }
 
-    /// The text form on standard error; with `--json` also an object on standard output.
+    /// Prints the failure to standard error and, with `--json`, as an object to standard output.
     pub(crate) fn report(&self, json: bool) {
         if json {
             let all = self.report.iter().flat_map(ConfigReport::findings);
@@ -101,9 +101,9 @@ impl Failure {
             let _ = writeln!(std::io::stdout(), "{e}");
         }
         if let Some(report) = &self.report {
-            // Notes are for `config check`.
-            let told = report.findings().iter().filter(|f| f.severity() != Severity::Note);
-            told.for_each(|f| anstream::eprint!("{f}"));
+            // Only `config check` shows notes.
+            let shown = report.findings().iter().filter(|f| f.severity() != Severity::Note);
+            shown.for_each(|f| anstream::eprint!("{f}"));
             return;
         }
         match self.rg {

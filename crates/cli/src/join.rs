@@ -1,4 +1,4 @@
-//! From command-line options to a connected channel.
+//! Builds a configuration from command-line options and joins a cluster.
 
 use crate::args::{JoinArgs, StackArgs, StateProtocol, Transport};
 use crate::failure::Failure;
@@ -7,7 +7,7 @@ use rgroups::{Channel, Config, ConfigLoader, ConnectError, Diagnose, Endpoint, E
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// The file, or else the preset of the transport, with the user's settings.
+/// Loads the stack file, or else the transport's preset, and applies the user's overrides.
 pub(crate) fn config(
     transport: Transport,
     hosts: &[Endpoint],
@@ -19,7 +19,7 @@ pub(crate) fn config(
     };
     if file.ends_with(".xml") && !Path::new(file).exists() {
         let name = output::escaped(file);
-        tracing::warn!("there is no file {name} here: taking the preset of that name");
+        tracing::warn!("file {name} not found; using the preset of that name");
     }
     let config = loader.load(file).map_err(|e| Failure::config_error(&e))?;
     if hosts.is_empty() || !config.protocols().contains(&"TCPPING") {
@@ -30,7 +30,8 @@ pub(crate) fn config(
     loader.load(file).map_err(|e| Failure::config_error(&e))
 }
 
-/// What `-D` says: a property, or an attribute if there is a protocol in capitals in front of it.
+/// Returns a loader with the `-D` options applied. A name with an upper-case `PROTOCOL.` prefix
+/// sets an attribute; any other name defines a property.
 pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
     let mut loader = ConfigLoader::new();
     for d in &stack.define {
@@ -38,10 +39,10 @@ pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
             return Err(Failure::usage(format!("-D {d:?} is not of the form NAME=VALUE"))
                 .hint("for example: -D MFC.max_credits=2M or -D jgroups.bind_addr=loopback"));
         };
-        let capitals =
+        let is_protocol_name =
             |p: &str| p.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
         loader = match name.split_once('.') {
-            Some((protocol, attribute)) if capitals(protocol) => {
+            Some((protocol, attribute)) if is_protocol_name(protocol) => {
                 loader.set(protocol, attribute, value)
             }
             Some(_) | None => loader.define(name, value),
@@ -53,8 +54,8 @@ pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
 fn preset(transport: Transport, hosts: &[Endpoint]) -> Result<Config, Failure> {
     match transport {
         Transport::Udp => Ok(Config::udp()),
-        // Without a word on where the others are, they are on this machine. Whoever binds elsewhere
-        // says so with -D, or in the environment.
+        // Without `--hosts`, assume that all members are on this machine. `-D` or the environment
+        // can override the bind address.
         Transport::Tcp if hosts.is_empty() => {
             let here = SocketAddr::from(([127, 0, 0, 1], 7800));
             let config = Config::tcp([here.into()]);
@@ -75,7 +76,7 @@ pub(crate) async fn join(cluster: &str, a: &JoinArgs) -> Result<(Channel, Events
     join_for_state(cluster, a, None).await
 }
 
-/// Joins `cluster`, with this protocol on top unless the stack has it.
+/// Joins `cluster`, adding `protocol` to the top of the stack if it is missing.
 pub(crate) async fn join_on_top(
     cluster: &str,
     a: &JoinArgs,
@@ -88,7 +89,7 @@ pub(crate) async fn join_on_top(
     join_with(cluster, a, config).await
 }
 
-/// Joins `cluster`, with this protocol for states in the place of the stack's own.
+/// Joins `cluster`, replacing the stack's state transfer protocol with `protocol` if given.
 pub(crate) async fn join_for_state(
     cluster: &str,
     a: &JoinArgs,
@@ -112,8 +113,8 @@ async fn join_with(
     config: Config,
 ) -> Result<(Channel, Events), Failure> {
     if config.transport() == Some("SHARED_LOOPBACK") {
-        return Err(Failure::usage("inproc connects members of one process only")
-            .hint("use --transport udp or tcp here, or: rgroups up --transport inproc"));
+        return Err(Failure::usage("the inproc transport cannot reach other processes")
+            .hint("use --transport udp or tcp, or run: rgroups up --transport inproc"));
     }
     let mut builder = Channel::builder(config);
     if let Some(n) = &a.name {
@@ -122,21 +123,21 @@ async fn join_with(
     match tokio::time::timeout(a.timeout, builder.connect(cluster)).await {
         Ok(joined) => joined.map_err(|e| refused(cluster, &e)),
         Err(_) => {
-            let what = format!("could not join {cluster:?} within {:?}", a.timeout);
-            let hint = format!("rgroups doctor --cluster {cluster:?} says what is wrong");
-            Err(Failure::join(what).coded("RG0301").hint(hint))
+            let message = format!("could not join {cluster:?} within {:?}", a.timeout);
+            let hint = format!("to diagnose, run: rgroups doctor --cluster {cluster:?}");
+            Err(Failure::join(message).coded("RG0301").hint(hint))
         }
     }
 }
 
-/// A failed join as a failure of the command.
+/// Converts a connect error to a command failure.
 pub(crate) fn refused(cluster: &str, e: &ConnectError) -> Failure {
-    let what = match e {
-        // It says so itself.
+    let message = match e {
+        // This error's message already says that the join failed.
         ConnectError::Join { .. } => e.to_string(),
         _ => format!("could not join {cluster:?}: {e}"),
     };
-    let mut f = Failure::join(what).coded(e.code());
+    let mut f = Failure::join(message).coded(e.code());
     if let Some(h) = e.hint() {
         f = f.hint(h);
     }

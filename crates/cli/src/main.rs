@@ -1,8 +1,9 @@
-//! The command `rgroups`.
+//! The `rgroups` command-line tool.
 //!
-//! Data goes to standard output, talk to standard error. Exit codes: 0 done; 1 failed at run time;
-//! 2 wrong usage; 3 configuration invalid; 4 could not join; 5 partial; 6 a check found something;
-//! 130 and 143 by signal, after a clean leave. `lock run` has the codes of its command, and some more.
+//! Data goes to standard output, diagnostics to standard error. Exit codes: 0 success; 1 runtime
+//! failure; 2 invalid usage; 3 invalid configuration; 4 could not join; 5 partial success; 6 a
+//! check failed; 130 and 143 stopped by a signal, after leaving gracefully. `lock run` passes on
+//! the exit code of its command and defines some additional codes.
 
 // Without `full`, the options of the missing commands and their helpers are unused.
 #![cfg_attr(not(feature = "full"), allow(dead_code, unused_imports))]
@@ -45,7 +46,7 @@ use failure::Failure;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse().spread();
+    let cli = Cli::parse().propagate_globals();
     cli.global.color.apply();
     start_log(cli.global.log.as_deref().unwrap_or(default_log(&cli.command)));
     let outcome = run(&cli);
@@ -58,7 +59,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a command; the number is the exit code.
+/// Runs the subcommand and returns its exit code.
 fn run(cli: &Cli) -> Result<u8, Failure> {
     let json = cli.global.json;
     match &cli.command {
@@ -97,7 +98,7 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Bench(_) | Command::BenchMember(_) => Err(not_built("bench")),
         #[cfg(feature = "bench")]
         Command::Bench(a) => block_on(bench::run(a, json)),
-        // Its callers need each other's company more than a second thread.
+        // The callers gain more from sharing one thread than from having a second.
         #[cfg(feature = "bench")]
         Command::BenchMember(a) if a.peer == args::Peer::Invoker => {
             let mut threads = tokio::runtime::Builder::new_multi_thread();
@@ -131,13 +132,14 @@ fn run_on(
         .build()
         .map_err(|e| Failure::run(format!("cannot start the runtime: {e}")))?;
     let outcome = runtime.block_on(command);
-    // A thread that still reads standard input cannot be stopped; the program must not wait for
-    // the next line before it ends.
+    // A thread blocked on standard input cannot be cancelled, and the program must not wait for
+    // another line before it exits.
     runtime.shutdown_background();
     outcome
 }
 
-/// Whoever joins by hand wants to know that nobody else was found.
+/// Returns the default log filter. Commands that join a cluster also log when discovery found no
+/// other member.
 fn default_log(command: &Command) -> &'static str {
     match command {
         Command::Chat(_)

@@ -1,4 +1,4 @@
-//! Completions and manual pages, both made from the command line itself.
+//! Shell completions and manual pages, generated from the argument definitions.
 
 use crate::args::Cli;
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ pub(crate) fn pages(dir: &Path, json: bool) -> Result<u8, Failure> {
     command.build();
     std::fs::create_dir_all(dir).map_err(|e| {
         let dir = output::escaped(&dir.to_string_lossy());
-        Failure::run(format!("cannot make the directory {dir}: {e}"))
+        Failure::run(format!("cannot create directory {dir}: {e}"))
     })?;
     let mut written = Vec::new();
     page(&command, "rgroups", dir, &mut written)?;

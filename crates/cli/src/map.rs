@@ -1,4 +1,4 @@
-//! `map`: a map that all members of a cluster have, as of JGroups' `ReplicatedHashMap`.
+//! `map`: operations on a replicated map, compatible with JGroups' `ReplicatedHashMap`.
 
 use crate::args::{MapArgs, MapVerb};
 use crate::failure::Failure;
@@ -8,7 +8,7 @@ use rgroups::map::{Changes, LostEntry, Map, MapError, MapEvent, ValueMap};
 use rgroups::{Channel, Diagnose, ObjectValue};
 use serde_json::{Value, json};
 
-/// What is to be done.
+/// A map operation with its operands.
 #[derive(Debug, PartialEq)]
 enum Action {
     Get(ObjectValue),
@@ -18,7 +18,7 @@ enum Action {
     Watch,
 }
 
-/// Runs the command. Exit code 5: there is no such key.
+/// Runs the command. Exit code 5: the key does not exist.
 pub(crate) async fn run(a: &MapArgs, json: bool) -> Result<u8, Failure> {
     let action = action(a.verb, &a.args)?;
     let mut signals = Signals::new()?;
@@ -49,7 +49,7 @@ fn action(verb: MapVerb, words: &[String]) -> Result<Action, Failure> {
         (MapVerb::Get | MapVerb::Del, Err(_)) => Err(Failure::usage("get and del take one KEY")),
         (MapVerb::Put, _) => Err(Failure::usage("put takes KEY VALUE")),
         (MapVerb::List | MapVerb::Watch, _) => {
-            Err(Failure::usage("list and watch take nothing but options"))
+            Err(Failure::usage("list and watch take no KEY or VALUE"))
         }
     }
 }
@@ -72,8 +72,8 @@ async fn open(a: &MapArgs) -> Result<ValueMap, Failure> {
         Ok(Err(MapError::Connect(e))) => Err(join::refused(&a.cluster, &e)),
         Ok(Err(e)) => Err(failed(&e)),
         Err(_) => {
-            let what = format!("could not join {:?} within {:?}", a.cluster, a.join.timeout);
-            Err(Failure::join(what).coded("RG0301"))
+            let message = format!("could not join {:?} within {:?}", a.cluster, a.join.timeout);
+            Err(Failure::join(message).coded("RG0301"))
         }
     }
 }
@@ -102,16 +102,16 @@ async fn act(
         }
     };
     if tokio::time::timeout(a.join.timeout, enough).await.is_err() {
-        let what = format!("{} members did not come together in time", a.members);
-        return Err(Failure::run(what));
+        let message = format!("timed out waiting for {} members", a.members);
+        return Err(Failure::join(message));
     }
     match action {
-        Action::Get(key) => Ok(shown(map.get(&key).map_err(|e| failed(&e))?, json)),
+        Action::Get(key) => Ok(print_value(map.get(&key).map_err(|e| failed(&e))?, json)),
         Action::Put(key, value) => {
             map.put(key, value).await.map_err(|e| failed(&e))?;
             Ok(0)
         }
-        Action::Del(key) => Ok(shown(map.remove(key).await.map_err(|e| failed(&e))?, json)),
+        Action::Del(key) => Ok(print_value(map.remove(key).await.map_err(|e| failed(&e))?, json)),
         Action::List => {
             for (key, value) in map.entries().map_err(|e| failed(&e))? {
                 entry(&key, &value, json);
@@ -122,8 +122,8 @@ async fn act(
     }
 }
 
-/// A value that there is, or was.
-fn shown(value: Option<ObjectValue>, json: bool) -> u8 {
+/// Prints a current or removed value, and returns exit code 5 if there is none.
+fn print_value(value: Option<ObjectValue>, json: bool) -> u8 {
     let code = if value.is_some() { 0 } else { 5 };
     if json {
         output::object("value", json!({"value": value.as_ref().map(values::json)}));
@@ -142,7 +142,7 @@ fn entry(key: &ObjectValue, value: &ObjectValue, json: bool) {
     output::line(&format!("{} = {}", text(key), text(value)));
 }
 
-/// First what there is, then what happens.
+/// Prints all entries, then every change.
 async fn watch(
     map: &ValueMap,
     mut changes: Changes<ObjectValue, ObjectValue>,
@@ -155,7 +155,7 @@ async fn watch(
         output::object("watching", output::view_json(map.channel(), &map.channel().view()));
     }
     while let Some(event) = changes.next().await {
-        let (kind, fields, text) = described(map.channel(), &event);
+        let (kind, fields, text) = describe(map.channel(), &event);
         match json {
             true => output::object(kind, fields),
             false => output::line(&text),
@@ -164,7 +164,7 @@ async fn watch(
     Err(Failure::run("the channel closed"))
 }
 
-fn described(
+fn describe(
     ch: &Channel,
     event: &MapEvent<ObjectValue, ObjectValue>,
 ) -> (&'static str, Value, String) {
@@ -194,17 +194,16 @@ fn described(
             };
             let lost_json: Vec<Value> = lost.iter().map(one).collect();
             let of = output::escaped(&names(survivors).join(", "));
-            let text =
-                format!("** merged: the map of {of} goes on, {} entries given up", lost.len());
+            let text = format!("** merged: kept the replica of {of}, {} entries lost", lost.len());
             ("merged", json!({"survivors": names(survivors), "lost": lost_json}), text)
         }
         MapEvent::Diverged { members, why } => {
             let of = output::escaped(&names(members).join(", "));
-            let text = format!("** the maps of {of} may differ: {}", output::escaped(why));
+            let text = format!("** the replicas of {of} may differ: {}", output::escaped(why));
             ("diverged", json!({"members": names(members), "why": why}), text)
         }
         MapEvent::Missed(n) => {
-            ("missed", json!({"events": n}), format!("** {n} changes were too fast to be shown"))
+            ("missed", json!({"events": n}), format!("** output lagged: {n} changes not shown"))
         }
         other => ("other", json!({"what": format!("{other:?}")}), format!("** {other:?}")),
     }
@@ -219,14 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn words_are_keys_and_values() {
+    fn arguments_parse_as_keys_and_values() {
         let put = action(MapVerb::Put, &words(&["int:1", "x"])).expect("well formed");
         assert_eq!(put, Action::Put(ObjectValue::Int(1), ObjectValue::Str("x".into())));
         assert_eq!(action(MapVerb::List, &[]).expect("well formed"), Action::List);
     }
 
     #[test]
-    fn too_few_and_too_many_words_are_wrong_usage() {
+    fn invalid_arguments_are_rejected() {
         for (verb, args) in [
             (MapVerb::Get, &[][..]),
             (MapVerb::Get, &["a", "b"]),

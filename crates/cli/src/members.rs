@@ -20,7 +20,7 @@ pub(crate) async fn wait_for(count: usize, timeout: Duration, ch: &Channel) -> R
     tokio::time::timeout(timeout, enough).await.unwrap_or_else(|_| {
         let view = ch.view();
         Err(Failure::join(format!(
-            "{} of {count} members are there after {timeout:?}: {}",
+            "only {} of {count} members joined within {timeout:?}: {}",
             view.members().len(),
             output::view(ch, &view)
         )))

@@ -1,5 +1,5 @@
-//! Printing: text for people, one JSON object a line for programs. Text that came from the network
-//! is escaped wherever it is shown.
+//! Output as human-readable text or as JSON lines. Text received from the network is escaped
+//! wherever it is displayed.
 
 use rgroups::{Address, Channel, Message, PrimaryStatus, View, ViewId};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ pub(crate) fn line(text: &str) {
     }
 }
 
-/// Writes one object of a stream: schema, time stamp and type first.
+/// Writes one JSON line: `fields` plus the schema version, a timestamp and the type `kind`.
 pub(crate) fn object(kind: &str, fields: Value) {
     line(&object_line(kind, fields));
 }
@@ -40,12 +40,13 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-/// Text of a peer, safe to show: control characters and the like are escaped.
+/// Escapes control and other non-printable characters, so that a peer's text is safe to display.
 pub(crate) fn escaped(text: &str) -> String {
     text.escape_debug().to_string()
 }
 
-/// A payload for people: text if it is text, else its length and first bytes.
+/// Formats a payload for display: UTF-8 of up to 4096 bytes as escaped text, anything else as its
+/// length and first bytes.
 pub(crate) fn payload(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(t) if bytes.len() <= 4096 => escaped(t),
@@ -56,8 +57,8 @@ pub(crate) fn payload(bytes: &[u8]) -> String {
     }
 }
 
-/// What a message carries, for people: text whether it came as bytes or as a string object, else a
-/// summary.
+/// Formats a message's payload for display: as text if it is text in bytes or in a string object,
+/// otherwise as a summary.
 pub(crate) fn contents(m: &Message) -> String {
     match (m.text(), m.bytes()) {
         (Some(t), _) => payload(t.as_bytes()),
@@ -66,7 +67,8 @@ pub(crate) fn contents(m: &Message) -> String {
     }
 }
 
-/// The same for programs: the text alone, with a mark for every byte that is none.
+/// Returns a message's payload as unescaped text for programs, with invalid UTF-8 replaced by
+/// U+FFFD.
 pub(crate) fn text(m: &Message) -> String {
     match (m.text(), m.bytes()) {
         (Some(t), _) => t.to_owned(),
@@ -75,39 +77,39 @@ pub(crate) fn text(m: &Message) -> String {
     }
 }
 
-/// A member's logical name, or its short identity while the name is not known.
+/// Returns a member's logical name, or its short address if the name is not known yet.
 pub(crate) fn name(ch: &Channel, a: Address) -> String {
     ch.name_of(a).unwrap_or_else(|| a.to_string())
 }
 
-/// A member's name, escaped.
+/// Returns a member's name, escaped.
 pub(crate) fn member(ch: &Channel, a: Address) -> String {
     escaped(&name(ch, a))
 }
 
-/// How long a new view may wait for the names of its members before it is shown without them.
-const NAMES_WITHIN: Duration = Duration::from_secs(1);
+/// Maximum time to wait for the names of a new view's members before displaying it without them.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits until the members of a new view can be shown by name, at most a second.
+/// Waits until the names of the view's members are known, for at most one second.
 pub(crate) async fn named(ch: &Channel, v: &View) {
-    let _ = tokio::time::timeout(NAMES_WITHIN, ch.names_known(v)).await;
+    let _ = tokio::time::timeout(NAMES_TIMEOUT, ch.names_known(v)).await;
 }
 
-/// What is said of the view: `** primary: yes (view 3)`.
+/// Prints the primary status of a view: `** primary: yes (view 3)`.
 pub(crate) fn primary_status(view: ViewId, primary_status: PrimaryStatus, json: bool) {
     if json {
-        object("primary", primacy_json(view, primary_status));
+        object("primary", primary_status_json(view, primary_status));
     } else {
         line(&format!("** primary: {primary_status} (view {})", view.id));
     }
 }
 
-/// Returns the primacy of a view as JSON fields.
-pub(crate) fn primacy_json(view: ViewId, primary_status: PrimaryStatus) -> Value {
+/// Returns the primary status of a view as JSON fields.
+pub(crate) fn primary_status_json(view: ViewId, primary_status: PrimaryStatus) -> Value {
     json!({"view": view.id, "primary": primary_status.to_string()})
 }
 
-/// `[A|2] (3) [A, B, C]`, with `MergeView::` in front of merge views.
+/// Formats a view as `[A|2] (3) [A, B, C]`; merge views have the prefix `MergeView::`.
 pub(crate) fn view(ch: &Channel, v: &View) -> String {
     let names: Vec<String> = v.members().iter().map(|m| member(ch, *m)).collect();
     format!(
@@ -120,7 +122,7 @@ pub(crate) fn view(ch: &Channel, v: &View) -> String {
     )
 }
 
-/// A view as JSON fields.
+/// Returns a view as JSON fields.
 pub(crate) fn view_json(ch: &Channel, v: &View) -> Value {
     let names: Vec<String> = v.members().iter().map(|m| name(ch, *m)).collect();
     json!({
@@ -129,20 +131,20 @@ pub(crate) fn view_json(ch: &Channel, v: &View) -> Value {
     })
 }
 
-/// The current time as RFC 3339 in UTC, to the millisecond.
+/// Returns the current time in RFC 3339 format, in UTC with millisecond precision.
 pub(crate) fn timestamp() -> String {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     rfc3339(since.as_secs(), since.subsec_millis())
 }
 
-/// A time since 1970 as RFC 3339 in UTC, to the millisecond.
+/// Formats a Unix time as RFC 3339, in UTC with millisecond precision.
 pub(crate) fn rfc3339(secs: u64, ms: u32) -> String {
     let (y, mo, d) = civil_date((secs / 86_400) as i64);
     let (h, mi, s) = (secs / 3600 % 24, secs / 60 % 60, secs % 60);
     format!("{y:04}-{mo:02}-{d:02}T{h:02}:{mi:02}:{s:02}.{ms:03}Z")
 }
 
-/// Year, month and day of a day counted from 1970-01-01 (Howard Hinnant, "chrono-compatible
+/// Converts days since 1970-01-01 to year, month and day (Howard Hinnant, "chrono-compatible
 /// low-level date algorithms").
 fn civil_date(days: i64) -> (i64, i64, i64) {
     let z = days + 719_468;
@@ -155,20 +157,21 @@ fn civil_date(days: i64) -> (i64, i64, i64) {
     (yoe + era * 400 + i64::from(month <= 2), month, doy - (153 * mp + 2) / 5 + 1)
 }
 
-/// The largest memory this process has had, in bytes, where the system tells.
+/// Returns the peak resident memory of this process in bytes, if the OS reports it.
 pub(crate) fn peak_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|l| l.starts_with("VmHWM:"))?;
     line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kb| kb * 1024)
 }
 
-/// The command `version`.
+/// Runs the `version` command.
 pub(crate) fn version(json: bool) {
-    let (ours, wire) = (env!("CARGO_PKG_VERSION"), rgroups_wire::Version::CURRENT.to_string());
+    let (own_version, wire) =
+        (env!("CARGO_PKG_VERSION"), rgroups_wire::Version::CURRENT.to_string());
     if json {
-        line(&json!({"schema": 1, "version": ours, "jgroups_wire": wire}).to_string());
+        line(&json!({"schema": 1, "version": own_version, "jgroups_wire": wire}).to_string());
     } else {
-        line(&format!("rgroups {ours} (speaks JGroups {wire})"));
+        line(&format!("rgroups {own_version} (speaks JGroups {wire})"));
     }
 }
 
@@ -177,19 +180,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn civil_date_matches_calendar() {
         assert_eq!(civil_date(0), (1970, 1, 1));
         assert_eq!(civil_date(20_788), (2026, 12, 1));
         assert_eq!(civil_date(11_016), (2000, 2, 29));
     }
 
     #[test]
-    fn text_from_the_network_cannot_move_the_cursor() {
+    fn terminal_escapes_are_escaped() {
         assert_eq!(payload(b"a\x1b[2Jb"), "a\\u{1b}[2Jb");
     }
 
     #[test]
-    fn binary_payloads_are_summed_up() {
+    fn binary_payloads_are_summarized() {
         assert_eq!(payload(&[0xff, 0x00]), "<2 bytes: ff00>");
     }
 }

@@ -1,4 +1,4 @@
-//! `request`: one call, one row a member.
+//! `request`: invokes one RPC and prints one line per member.
 
 use crate::args::{Awaited, RequestArgs};
 use crate::failure::Failure;
@@ -13,7 +13,7 @@ pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
     let call = call(&a.method, &a.args)?;
     let mut signals = Signals::new()?;
     let (ch, events) = join::join(&a.cluster, &a.join).await?;
-    // Tells senders that this member does not receive messages.
+    // Signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {
         code = request(a, call, json, &ch) => code,
@@ -23,7 +23,7 @@ pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
     outcome
 }
 
-/// What the words on the command line say.
+/// Builds the RPC from the command-line arguments.
 fn call(method: &str, args: &[String]) -> Result<ValueCall, Failure> {
     args.iter().try_fold(ValueCall::new(method), |call, word| {
         Ok(match values::value(word)? {
@@ -49,35 +49,36 @@ async fn request(
     };
     let rpc = Dispatcher::builder(ch).build();
     let options = CallOptions { wait: a.wait.into(), timeout: a.within, ..CallOptions::default() };
-    let rows = rpc.call_values(to, call, options).await;
-    let rows = rows.map_err(|e| Failure::run(e.to_string()).coded(e.code()))?;
-    rows.iter().for_each(|(member, row)| show(ch, member, row, json));
-    Ok(if is_complete(a.wait, &rows) { 0 } else { 5 })
+    let responses = rpc.call_values(to, call, options).await;
+    let responses = responses.map_err(|e| Failure::run(e.to_string()).coded(e.code()))?;
+    responses.iter().for_each(|(member, response)| show(ch, member, response, json));
+    Ok(if is_complete(a.wait, &responses) { 0 } else { 5 })
 }
 
-/// Whether everything was answered that was awaited.
-fn is_complete(wait: Awaited, rows: &Responses<ObjectValue>) -> bool {
+/// Returns whether every awaited response arrived with a value.
+fn is_complete(wait: Awaited, responses: &Responses<ObjectValue>) -> bool {
     let not_awaited = |e: &RpcError| matches!(e, RpcError::NotAwaited(_));
-    rows.errors().all(|(_, e)| not_awaited(e)) && (wait == Awaited::None || rows.ok().count() > 0)
+    responses.errors().all(|(_, e)| not_awaited(e))
+        && (wait == Awaited::None || responses.ok().count() > 0)
 }
 
-fn show(ch: &Channel, member: Address, row: &Result<ObjectValue, RpcError>, json: bool) {
+fn show(ch: &Channel, member: Address, response: &Result<ObjectValue, RpcError>, json: bool) {
     if json {
         let mut fields = json!({"member": output::name(ch, member)});
-        match row {
+        match response {
             Ok(value) => fields["value"] = values::json(value),
             Err(e) => fields["error"] = json!({"code": e.code(), "message": text_of(e)}),
         }
         return output::object("row", fields);
     }
-    let text = match row {
+    let text = match response {
         Ok(value) => output::escaped(&values::text(value)),
         Err(e) => format!("error: {}", output::escaped(&text_of(e))),
     };
     output::line(&format!("{}  {text}", output::member(ch, member)));
 }
 
-/// What a row says beside the member that it names anyway.
+/// Formats an error for a line that already names the member.
 fn text_of(e: &RpcError) -> String {
     match e {
         RpcError::Remote { class: Some(class), message, .. } => format!("{class}: {message}"),
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_values_of_the_type_in_front_of_them() {
+    fn prefix_selects_argument_type() {
         let typed = call("m", &words(&["int:5", "bool:true", "bytes:0aff", "null:", "x:y", "z"]));
         let by_hand = ValueCall::new("m")
             .arg(5)
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_its_type_cannot_have_is_wrong_usage() {
+    fn invalid_typed_argument_is_rejected() {
         for word in ["int:x", "long:", "bool:2", "bytes:0", "bytes:xy"] {
             assert!(call("m", &words(&[word])).is_err(), "{word}");
         }

@@ -1,6 +1,6 @@
-//! `serve`: a program answers the calls of a method. Arguments of the call become arguments of the
-//! program; what it prints is the answer, and its failure with what it says on standard error is an
-//! error. No shell is between them unless it is the program.
+//! `serve`: implements an RPC method by running a program. The RPC's arguments are appended to the
+//! program's, and its standard output is the response. If the program fails, its standard error
+//! becomes the error message. The program is run directly, not through a shell.
 
 use crate::args::ServeArgs;
 use crate::failure::Failure;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
-/// What was answered to whom.
+/// The caller and outcome of a completed RPC.
 struct Served {
     by: Caller,
     outcome: Result<ObjectValue, String>,
@@ -25,14 +25,14 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
     events.ignore_messages();
-    let (tell, mut served) = mpsc::unbounded_channel();
+    let (served_tx, mut served) = mpsc::unbounded_channel();
     let command: Arc<[String]> = a.command.clone().into();
     let handler = move |by: Caller, args: Vec<ObjectValue>| {
-        let (command, tell) = (Arc::clone(&command), tell.clone());
+        let (command, served_tx) = (Arc::clone(&command), served_tx.clone());
         async move {
             let outcome = execute(&command, &args).await;
-            // When the command ends nobody wants to see it any more.
-            let _ = tell.send(Served { by, outcome: outcome.clone() });
+            // The receiver is dropped only when the command is exiting.
+            let _ = served_tx.send(Served { by, outcome: outcome.clone() });
             outcome
         }
     };
@@ -55,7 +55,7 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
                 Some(_) => {}
                 None => return Err(Failure::run("the channel closed")),
             },
-            // The handler holds the other end as long as the dispatcher is there.
+            // The handler keeps the sender alive as long as the dispatcher exists.
             Some(one) = served.recv() => show(&ch, &one, json),
             code = signals.next() => break code,
         }
@@ -65,9 +65,10 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
     Ok(code)
 }
 
-/// Runs the program. Values that have no text are refused, as they cannot be arguments.
+/// Runs the program. Rejects values that have no text form, since they cannot be passed as
+/// arguments.
 async fn execute(command: &[String], args: &[ObjectValue]) -> Result<ObjectValue, String> {
-    let (program, first) = command.split_first().ok_or("there is no program")?;
+    let (program, first) = command.split_first().ok_or("no program given")?;
     let texts = args.iter().map(text).collect::<Result<Vec<String>, String>>()?;
     let mut program = Command::new(program);
     program.args(first).args(texts).stdin(Stdio::null()).kill_on_drop(true);
@@ -77,8 +78,8 @@ async fn execute(command: &[String], args: &[ObjectValue]) -> Result<ObjectValue
         return Ok(ObjectValue::Str(text(&ended.stdout)));
     }
     Err(match text(&ended.stderr) {
-        said if said.is_empty() => ended.status.to_string(),
-        said => said,
+        message if message.is_empty() => ended.status.to_string(),
+        message => message,
     })
 }
 
@@ -92,9 +93,9 @@ fn text(value: &ObjectValue) -> Result<String, String> {
         ObjectValue::Long(v) => v.to_string(),
         ObjectValue::Float(v) => v.to_string(),
         ObjectValue::Double(v) => v.to_string(),
-        ObjectValue::Str(v) if v.contains('\0') => return Err("an argument contains a zero".into()),
+        ObjectValue::Str(v) if v.contains('\0') => return Err("argument contains NUL".into()),
         ObjectValue::Str(v) => v.clone(),
-        other => return Err(format!("no argument of a program: {other:?}")),
+        other => return Err(format!("unsupported argument type: {other:?}")),
     })
 }
 
@@ -103,7 +104,7 @@ fn show(ch: &Channel, served: &Served, json: bool) {
     let (key, text) = match &served.outcome {
         Ok(ObjectValue::Str(text)) => ("value", text.clone()),
         Ok(other) => ("value", format!("{other:?}")),
-        Err(why) => ("error", why.clone()),
+        Err(error) => ("error", error.clone()),
     };
     if json {
         return output::object("served", json!({"from": from, key: text}));

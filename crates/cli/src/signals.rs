@@ -1,9 +1,9 @@
-//! The first signal leaves the group, the second one ends the program at once.
+//! Signal handling: the first signal leaves the group, the second exits immediately.
 
 use crate::failure::Failure;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Waits for signals.
+/// A listener for SIGINT and SIGTERM.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -13,14 +13,14 @@ impl Signals {
     /// Starts listening.
     pub(crate) fn new() -> Result<Self, Failure> {
         let on =
-            |kind| signal(kind).map_err(|e| Failure::run(format!("cannot catch signals: {e}")));
+            |kind| signal(kind).map_err(|e| Failure::run(format!("cannot handle signals: {e}")));
         Ok(Self {
             interrupt: on(SignalKind::interrupt())?,
             terminate: on(SignalKind::terminate())?,
         })
     }
 
-    /// The next signal, as the exit code that stands for it. Cancel-safe.
+    /// Waits for the next signal and returns the corresponding exit code. Cancel safe.
     pub(crate) async fn next(&mut self) -> u8 {
         tokio::select! {
             _ = self.interrupt.recv() => 130,
@@ -29,7 +29,8 @@ impl Signals {
     }
 }
 
-/// Leaves the group; a second signal ends the program at once. False if messages may be lost.
+/// Leaves the group, exiting immediately if another signal arrives. Returns `false` if messages may
+/// have been lost.
 pub(crate) async fn leave(ch: rgroups::Channel, signals: &mut Signals) -> bool {
     tokio::select! {
         left = ch.close() => {

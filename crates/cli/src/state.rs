@@ -1,5 +1,5 @@
-//! `state`: the state of a cluster into a file, and a file as the state of a cluster. Both go piece
-//! by piece, so that the file may be larger than memory.
+//! `state`: fetches the state of a cluster into a file, or provides a file as the state. Both
+//! directions are streamed, so the file may be larger than memory.
 
 use crate::args::{StateAction, StateArgs, StateGetArgs, StatePutArgs};
 use crate::failure::Failure;
@@ -17,11 +17,11 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 
-/// Bytes of the file that are read at once.
-const PIECE: usize = 256_000;
-/// How often progress is told: on a terminal, and as JSON.
-const OFTEN: Duration = Duration::from_millis(200);
-const SOMETIMES: Duration = Duration::from_secs(1);
+/// Number of bytes read from the file at a time.
+const CHUNK_SIZE: usize = 256_000;
+/// Intervals between progress reports, on a terminal and in JSON output.
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
+const JSON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the command.
 pub(crate) async fn run(a: &StateArgs, json: bool) -> Result<u8, Failure> {
@@ -34,7 +34,7 @@ pub(crate) async fn run(a: &StateArgs, json: bool) -> Result<u8, Failure> {
 async fn get(a: &StateGetArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (ch, events) = join::join_for_state(&a.cluster, &a.join, a.protocol).await?;
-    // What is sent meanwhile is not wanted, and must not make its senders wait.
+    // Messages sent during the transfer are not needed and must not block their senders.
     drop(events);
     let outcome = tokio::select! {
         got = fetch(a, &ch, json) => got,
@@ -49,26 +49,26 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
         Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
     };
-    let mut reader = ch.fetch_state_stream(from, a.within).map_err(|e| refused(&e))?;
+    let mut reader = ch.fetch_state_stream(from, a.within).map_err(|e| failed(&e))?;
     let mut sink = Sink::to(&a.file);
-    let cannot = |e| Failure::run(format!("cannot write {}: {e}", a.file.display()));
+    let write_failed = |e| Failure::run(format!("cannot write {}: {e}", a.file.display()));
     let mut progress = Progress::new(json);
-    while let Some(part) = reader.next().await.map_err(|e| refused(&e))? {
+    while let Some(part) = reader.next().await.map_err(|e| failed(&e))? {
         match part {
             StatePart::Begins(provider) => {
-                sink.begin().map_err(cannot)?;
+                sink.begin().map_err(write_failed)?;
                 progress.begins(&output::member(ch, provider));
             }
-            StatePart::Bytes(bytes) => sink.write(&bytes).map_err(cannot)?,
+            StatePart::Bytes(bytes) => sink.write(&bytes).map_err(write_failed)?,
         }
-        progress.tell(&reader);
+        progress.report(&reader);
     }
     progress.clear();
     let Some(provider) = reader.provider() else {
-        let what = format!("no other member of {:?} has a state", a.cluster);
-        return Err(Failure::join(what).hint("rgroups view shows who is there"));
+        let message = format!("no other member of {:?} has a state", a.cluster);
+        return Err(Failure::join(message).hint("list the members with: rgroups view"));
     };
-    sink.end().map_err(cannot)?;
+    sink.end().map_err(write_failed)?;
     let provider = output::member(ch, provider);
     let (bytes, rate) = (reader.bytes(), progress.rate(&reader));
     if json {
@@ -79,14 +79,14 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
     Ok(0)
 }
 
-/// Where a state goes. A file has its name only when it is complete.
+/// The destination of a state. A file is renamed to its final name only when it is complete.
 enum Sink {
     Stdout { begun: bool },
     File { name: PathBuf, part: PathBuf, file: Option<File> },
 }
 
 impl Sink {
-    /// `-` is standard output.
+    /// Creates a sink for `file`; `-` is standard output.
     fn to(file: &Path) -> Self {
         if file.as_os_str() == "-" {
             return Sink::Stdout { begun: false };
@@ -96,11 +96,12 @@ impl Sink {
         Sink::File { name: file.to_owned(), part: part.into(), file: None }
     }
 
-    /// What was written before is void.
+    /// Starts a transfer, discarding any earlier output. Fails if that already went to standard
+    /// output.
     fn begin(&mut self) -> std::io::Result<()> {
         match self {
             Sink::Stdout { begun: true } => Err(std::io::Error::other(
-                "its provider went, and the state of another one cannot follow what was written",
+                "the provider was lost, and the transfer cannot restart after partial output",
             )),
             Sink::Stdout { .. } => Ok(()),
             Sink::File { part, file, .. } => {
@@ -137,26 +138,26 @@ impl Sink {
 impl Drop for Sink {
     fn drop(&mut self) {
         if let Sink::File { part, file: Some(_), .. } = self {
-            // What is incomplete is of no use; if it cannot be removed, its name says what it is.
+            // A partial file is useless. If it cannot be removed, its `.part` suffix identifies it.
             let _ = std::fs::remove_file(part);
         }
     }
 }
 
-/// How far a transfer is: one line on a terminal, now and then an object.
+/// Reports transfer progress, as a status line on a terminal or as periodic JSON objects.
 struct Progress {
     json: bool,
     terminal: bool,
     from: String,
     begun: Instant,
-    told: Instant,
+    last_report: Instant,
 }
 
 impl Progress {
     fn new(json: bool) -> Self {
         let now = Instant::now();
         let terminal = !json && std::io::stderr().is_terminal();
-        Self { json, terminal, from: String::new(), begun: now, told: now }
+        Self { json, terminal, from: String::new(), begun: now, last_report: now }
     }
 
     fn begins(&mut self, provider: &str) {
@@ -165,23 +166,23 @@ impl Progress {
         } else if !self.from.is_empty() {
             self.clear();
             let (old, new) = (&self.from, provider);
-            anstream::eprintln!("{old} is gone: beginning anew with the state of {new}");
+            anstream::eprintln!("lost provider {old}; restarting the transfer from {new}");
         }
         self.from = provider.to_owned();
-        (self.begun, self.told) = (Instant::now(), Instant::now());
+        (self.begun, self.last_report) = (Instant::now(), Instant::now());
     }
 
-    /// Bytes a second.
+    /// Returns the transfer rate in bytes per second.
     fn rate(&self, reader: &StateReader) -> u64 {
         (reader.bytes() as f64 / self.begun.elapsed().as_secs_f64().max(0.001)) as u64
     }
 
-    fn tell(&mut self, reader: &StateReader) {
-        let every = if self.json { SOMETIMES } else { OFTEN };
-        if !(self.json || self.terminal) || self.told.elapsed() < every {
+    fn report(&mut self, reader: &StateReader) {
+        let every = if self.json { JSON_INTERVAL } else { TERMINAL_INTERVAL };
+        if !(self.json || self.terminal) || self.last_report.elapsed() < every {
             return;
         }
-        self.told = Instant::now();
+        self.last_report = Instant::now();
         let (bytes, rate) = (reader.bytes(), self.rate(reader));
         if self.json {
             output::object("progress", json!({"from": self.from, "bytes": bytes, "rate": rate}));
@@ -199,7 +200,7 @@ impl Progress {
     }
 }
 
-fn refused(e: &StateError) -> Failure {
+fn failed(e: &StateError) -> Failure {
     let f = match e {
         StateError::NoProvider { .. } | StateError::TimedOut { .. } => Failure::join(e.to_string()),
         _ => Failure::run(e.to_string()),
@@ -230,19 +231,19 @@ async fn serve(
     events: &mut Events,
     json: bool,
 ) -> Result<u8, Failure> {
-    let mut given = 0;
-    let mut giving: JoinSet<(String, Result<u64, String>)> = JoinSet::new();
-    while a.count.is_none_or(|n| given < n) {
+    let mut completed = 0;
+    let mut transfers: JoinSet<(String, Result<u64, String>)> = JoinSet::new();
+    while a.count.is_none_or(|n| completed < n) {
         let ev = tokio::select! {
             ev = events.next() => ev,
-            Some(done) = giving.join_next() => {
+            Some(done) = transfers.join_next() => {
                 let Ok((to, done)) = done else { continue };
                 match done {
                     Ok(bytes) => {
-                        given += 1;
-                        told(&to, bytes, json);
+                        completed += 1;
+                        print_sent(&to, bytes, json);
                     }
-                    Err(why) => anstream::eprintln!("warning: no state for {to}: {why}"),
+                    Err(why) => anstream::eprintln!("warning: transfer to {to} failed: {why}"),
                 }
                 continue;
             }
@@ -251,7 +252,7 @@ async fn serve(
             Some(Event::StateRequested(r)) => {
                 let to = output::member(ch, r.requester());
                 let file = a.file.clone();
-                giving.spawn(async move { (to, give(&file, r).await) });
+                transfers.spawn(async move { (to, provide(&file, r).await) });
             }
             Some(Event::View(v)) => {
                 output::named(ch, &v).await;
@@ -268,23 +269,23 @@ async fn serve(
     Ok(0)
 }
 
-/// Gives the file to one member; how many bytes it has, or why not.
-async fn give(file: &Path, r: StateResponder) -> Result<u64, String> {
+/// Streams the file to one requester and returns the number of bytes sent.
+async fn provide(file: &Path, r: StateResponder) -> Result<u64, String> {
     let mut opened = match tokio::fs::File::open(file).await {
         Ok(opened) => opened,
         Err(e) => {
-            r.refuse("its file cannot be read");
+            r.refuse("cannot read the state file");
             return Err(format!("cannot read {}: {e}", file.display()));
         }
     };
     let mut writer = r.stream();
     loop {
-        let mut piece = BytesMut::with_capacity(PIECE);
-        match opened.read_buf(&mut piece).await {
+        let mut chunk = BytesMut::with_capacity(CHUNK_SIZE);
+        match opened.read_buf(&mut chunk).await {
             Ok(0) => break,
-            Ok(_) => writer.write(piece.freeze()).await.map_err(|e| e.to_string())?,
+            Ok(_) => writer.write(chunk.freeze()).await.map_err(|e| e.to_string())?,
             Err(e) => {
-                writer.refuse("its file cannot be read");
+                writer.refuse("cannot read the state file");
                 return Err(format!("cannot read {}: {e}", file.display()));
             }
         }
@@ -294,10 +295,10 @@ async fn give(file: &Path, r: StateResponder) -> Result<u64, String> {
     Ok(bytes)
 }
 
-fn told(to: &str, bytes: u64, json: bool) {
+fn print_sent(to: &str, bytes: u64, json: bool) {
     if json {
         output::object("state", json!({"to": to, "bytes": bytes}));
     } else {
-        output::line(&format!("gave {bytes} bytes of state to {to}"));
+        output::line(&format!("sent {bytes} bytes of state to {to}"));
     }
 }

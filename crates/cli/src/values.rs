@@ -1,19 +1,19 @@
-//! Values of JGroups as words: on the command line, and printed.
+//! Parses and prints JGroups object values.
 
 use crate::failure::Failure;
 use rgroups::ObjectValue;
 use serde_json::{Value, json};
 
-/// The value that a word stands for: text, or `int:5`, `long:5`, `double:0.5`, `bool:true`,
-/// `bytes:0aff`, `null:`.
+/// Parses an argument as text, or as `int:5`, `long:5`, `double:0.5`, `bool:true`, `bytes:0aff` or
+/// `null:`.
 pub(crate) fn value(word: &str) -> Result<ObjectValue, Failure> {
-    let wrong = |what: &str| Failure::usage(format!("{word:?} is not {what}"));
+    let invalid = |expected: &str| Failure::usage(format!("{word:?} is not {expected}"));
     Ok(match word.split_once(':') {
-        Some(("int", n)) => n.parse::<i32>().map_err(|_| wrong("an int"))?.into(),
-        Some(("long", n)) => n.parse::<i64>().map_err(|_| wrong("a long"))?.into(),
-        Some(("double", n)) => n.parse::<f64>().map_err(|_| wrong("a double"))?.into(),
-        Some(("bool", b)) => b.parse::<bool>().map_err(|_| wrong("a bool"))?.into(),
-        Some(("bytes", hex)) => bytes(hex).ok_or_else(|| wrong("bytes in hex"))?.into(),
+        Some(("int", n)) => n.parse::<i32>().map_err(|_| invalid("an int"))?.into(),
+        Some(("long", n)) => n.parse::<i64>().map_err(|_| invalid("a long"))?.into(),
+        Some(("double", n)) => n.parse::<f64>().map_err(|_| invalid("a double"))?.into(),
+        Some(("bool", b)) => b.parse::<bool>().map_err(|_| invalid("a bool"))?.into(),
+        Some(("bytes", hex)) => bytes(hex).ok_or_else(|| invalid("bytes in hex"))?.into(),
         Some(("null", "")) => ObjectValue::Null,
         Some(_) | None => ObjectValue::Str(word.to_owned()),
     })
@@ -25,7 +25,7 @@ fn bytes(hex: &str) -> Option<Vec<u8>> {
     pairs.remainder().is_empty().then(|| pairs.map(|p| (p[0] << 4 | p[1]) as u8).collect())
 }
 
-/// It for people.
+/// Formats a value as unescaped text.
 pub(crate) fn text(value: &ObjectValue) -> String {
     match json(value) {
         Value::String(text) => text,
@@ -33,7 +33,7 @@ pub(crate) fn text(value: &ObjectValue) -> String {
     }
 }
 
-/// It for programs.
+/// Converts a value to JSON.
 pub(crate) fn json(value: &ObjectValue) -> Value {
     let hex = |b: &[u8]| b.iter().map(|b| format!("{b:02x}")).collect::<String>();
     match value {

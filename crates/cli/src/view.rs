@@ -1,4 +1,4 @@
-//! `view`: who is in a cluster. Joins it to see.
+//! `view`: joins a cluster and prints its view.
 
 use crate::args::ViewArgs;
 use crate::failure::Failure;
@@ -8,15 +8,15 @@ use rgroups::{Event, PrimaryStatus};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the members of a view may take to agree whether it is primary, for `view` to say so.
-const DECIDED_WITHIN: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the members to agree whether the view is primary.
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the command.
 pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
     events.ignore_messages();
-    let mut decided_by = Instant::now() + DECIDED_WITHIN;
+    let mut deadline = Instant::now() + PRIMARY_TIMEOUT;
     let code = loop {
         tokio::select! {
             ev = events.next() => match ev {
@@ -30,7 +30,7 @@ pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
                     if !a.follow && ch.primary_status().is_none() {
                         break 0;
                     }
-                    decided_by = Instant::now() + DECIDED_WITHIN;
+                    deadline = Instant::now() + PRIMARY_TIMEOUT;
                 }
                 Some(Event::Primary { view, primary_status }) if a.follow || primary_status != PrimaryStatus::Unknown => {
                     output::primary_status(view, primary_status, json);
@@ -41,7 +41,7 @@ pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
                 Some(_) => {}
                 None => return Err(Failure::run("the channel closed")),
             },
-            () = tokio::time::sleep_until(decided_by), if !a.follow && ch.primary_status().is_some() => {
+            () = tokio::time::sleep_until(deadline), if !a.follow && ch.primary_status().is_some() => {
                 output::primary_status(ch.view().id(), PrimaryStatus::Unknown, json);
                 break 0;
             }

@@ -1,10 +1,12 @@
-//! Group communication as state machines.
+//! Group communication protocols as state machines without I/O.
 //!
-//! A [`Stack`] is one member: a list of protocols, run by one loop, fed with inputs that carry the
-//! time, drained by polls. There is no clock, socket, thread, lock or operating-system randomness in
-//! this crate, and nothing observable depends on hash order: the same inputs give the same outputs.
-//! A [`node::Node`] adds the edge (codecs, TCP connection rules) and is what drivers and the
-//! simulator run.
+//! A [`Stack`] implements one member. It runs a list of protocols in one loop, takes inputs that
+//! carry the current time, and returns its outputs through `poll_*` methods. This crate uses no
+//! clock, socket, thread, lock or OS randomness, and no behaviour depends on hash order, so the
+//! same inputs always produce the same outputs.
+//!
+//! A [`node::Node`] adds the network edge to a stack: codecs and TCP connection management. Drivers
+//! and the simulator run nodes.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,7 @@
-//! A line chat. Ends with end of input (Ctrl-D).
+//! A line-based chat. Exits at the end of input (Ctrl-D).
 //!
 //! ```text
-//! cargo run --example chat -- alice       # and another one: -- bob
+//! cargo run --example chat -- alice       # in a second terminal: -- bob
 //! ```
 
 use rgroups::{Channel, Config, Event, Message, block_on};

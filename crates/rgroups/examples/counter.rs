@@ -1,4 +1,4 @@
-//! A counter that all members share: numbers that nobody gives out twice.
+//! Three members draw unique ticket numbers from a shared counter.
 //!
 //! `cargo run -p rgroups --example counter`
 
@@ -9,7 +9,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 const TICKETS: usize = 100;
 
-/// Draws tickets, each a number of its own in the whole group.
+/// Draws ticket numbers that are unique across the group.
 fn draw(channel: &Channel) -> Result<Vec<i64>, CounterError> {
     let tickets = channel.counter("tickets");
     (0..TICKETS).map(|_| block_on(tickets.increment())).collect()
@@ -20,7 +20,7 @@ pub(crate) fn main() -> Result<(), Failure> {
         Config::in_process().set("SHARED_LOOPBACK", "hub", "counter example")?.on_top("COUNTER")?;
     let mut members = Vec::new();
     for name in ["A", "B", "C"] {
-        // The events of this program are of no interest: dropped, they count as read.
+        // This example needs no events. Once `Events` is dropped, messages are discarded.
         let (channel, _events) =
             block_on(Channel::builder(config.clone()).name(name).connect("tickets"))?;
         members.push(channel);
@@ -32,8 +32,8 @@ pub(crate) fn main() -> Result<(), Failure> {
         all.extend(d.join().map_err(|_| "a member failed")??);
     }
     let last = i64::try_from(members.len() * TICKETS)?;
-    assert_eq!(all, (1..=last).collect(), "each number once, and none left out");
-    println!("{} tickets, none twice", all.len());
+    assert_eq!(all, (1..=last).collect(), "each number is drawn exactly once");
+    println!("{} tickets, no duplicates", all.len());
     for channel in members.into_iter().rev() {
         block_on(channel.close())?;
     }

@@ -1,4 +1,4 @@
-//! A lock that one member has at a time, and a store that refuses whoever had it before.
+//! A distributed lock, and a store that uses fencing tokens to reject former holders.
 //!
 //! `cargo run -p rgroups --example lock`
 
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-const TURNS: u64 = 20;
+const INCREMENTS: u64 = 20;
 
-/// Stands for something outside of the group, such as a database.
+/// Represents an external resource, such as a database.
 #[derive(Default)]
 struct Store {
     highest_token: AtomicU64,
@@ -19,19 +19,19 @@ struct Store {
 }
 
 impl Store {
-    /// A process that stood still may have lost its lock without knowing yet. Its token says so.
+    /// Rejects stale tokens, because a paused process may have lost its lock without noticing.
     fn write(&self, token: u64, value: u64) -> Result<(), Failure> {
         if self.highest_token.fetch_max(token, SeqCst) > token {
-            return Err(format!("token {token} is of the past").into());
+            return Err(format!("token {token} is stale").into());
         }
         self.value.store(value, SeqCst);
         Ok(())
     }
 }
 
-/// Reads, thinks, and writes: without the lock two would read the same.
+/// Increments the value by read-modify-write, which would lose updates without the lock.
 async fn work(channel: &Channel, store: &Store) -> Result<(), Failure> {
-    for _ in 0..TURNS {
+    for _ in 0..INCREMENTS {
         let guard = channel.lock("store").try_lock(Duration::from_secs(30)).await?;
         let read = store.value.load(SeqCst);
         std::thread::sleep(Duration::from_millis(1));
@@ -55,8 +55,8 @@ pub(crate) fn main() -> Result<(), Failure> {
         let all: Vec<_> = members.iter().map(|m| s.spawn(|| block_on(work(m, &store)))).collect();
         all.into_iter().try_for_each(|w| w.join().map_err(|_| "a member failed")?)
     })?;
-    assert_eq!(store.value.load(SeqCst), 3 * TURNS);
-    println!("{} turns, none lost", 3 * TURNS);
+    assert_eq!(store.value.load(SeqCst), 3 * INCREMENTS);
+    println!("{} increments, none lost", 3 * INCREMENTS);
     for channel in members.into_iter().rev() {
         block_on(channel.close())?;
     }

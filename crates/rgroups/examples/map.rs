@@ -1,5 +1,5 @@
-//! A map that two members share: whoever joins has what is there, a race has one winner, and both are
-//! told of every change.
+//! A replicated map with two members. The joining member fetches the existing entries, each race
+//! for a key has one winner, and both members see every change.
 //!
 //! `cargo run -p rgroups --example map`
 
@@ -14,10 +14,10 @@ async fn join(config: &Config, name: &str) -> Result<Seats, Failure> {
     Ok(Map::builder(channel).open("seats").await?)
 }
 
-/// Takes the first seat that is free, of so many.
-async fn take(seats: &Seats, who: &str, of: u32) -> Result<Option<u32>, Failure> {
-    for seat in 1..=of {
-        if seats.put_if_absent(seat, who.to_owned()).await?.is_none() {
+/// Reserves the first free seat in `1..=count`.
+async fn reserve(seats: &Seats, passenger: &str, count: u32) -> Result<Option<u32>, Failure> {
+    for seat in 1..=count {
+        if seats.put_if_absent(seat, passenger.to_owned()).await?.is_none() {
             return Ok(Some(seat));
         }
     }
@@ -25,7 +25,7 @@ async fn take(seats: &Seats, who: &str, of: u32) -> Result<Option<u32>, Failure>
 }
 
 pub(crate) fn main() -> Result<(), Failure> {
-    // Copies are equal because all members carry out all changes in the same order.
+    // Total order keeps the replicas equal: all members apply changes in the same order.
     let config =
         Config::in_process().set("SHARED_LOOPBACK", "hub", "map example")?.with_total_order()?;
     let a = block_on(join(&config, "A"))?;
@@ -37,17 +37,17 @@ pub(crate) fn main() -> Result<(), Failure> {
     let passengers: Vec<_> = ["Ada", "Ben", "Cleo", "Dan"]
         .into_iter()
         .enumerate()
-        .map(|(i, who)| {
+        .map(|(i, passenger)| {
             let seats = if i % 2 == 0 { a.clone() } else { b.clone() };
-            std::thread::spawn(move || block_on(take(&seats, who, 4)))
+            std::thread::spawn(move || block_on(reserve(&seats, passenger, 4)))
         })
         .collect();
     let mut taken = Vec::new();
     for p in passengers {
-        taken.extend(p.join().map_err(|_| "a passenger is lost")??);
+        taken.extend(p.join().map_err(|_| "a passenger thread panicked")??);
     }
     taken.sort_unstable();
-    assert_eq!(taken, [2, 3, 4], "three seats for four, each taken once");
+    assert_eq!(taken, [2, 3, 4], "each free seat is reserved exactly once");
 
     for _ in taken {
         if let Some(MapEvent::Set { key, value, .. }) = block_on(changes.next()) {

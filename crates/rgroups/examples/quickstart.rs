@@ -1,4 +1,4 @@
-//! Joins a cluster, says hello, prints what happens.
+//! Joins a cluster, multicasts a greeting, and prints views and messages.
 //!
 //! ```text
 //! cargo run --example quickstart          # in two terminals

@@ -1,5 +1,5 @@
-//! Calls of methods: two members count together, each asks the other for its share, and a call that
-//! nobody answers ends at its deadline.
+//! RPCs between two members: a unicast RPC, a handler that makes a nested RPC to the group, and an
+//! RPC to a method that does not exist.
 //!
 //! `cargo run -p rgroups --example rpc`
 
@@ -15,7 +15,7 @@ struct Member {
 }
 
 async fn join(name: &str) -> Result<Member, Box<dyn std::error::Error>> {
-    // The events of this program are of no interest: dropped, they count as read.
+    // This example needs no events. Once `Events` is dropped, messages are discarded.
     let (channel, _events) =
         Channel::builder(Config::in_process()).name(name).connect("rpc-example").await?;
     let total = Arc::new(AtomicU64::new(0));
@@ -29,10 +29,10 @@ async fn join(name: &str) -> Result<Member, Box<dyn std::error::Error>> {
             let share = share.load(Ordering::Relaxed);
             async move { Ok(share) }
         })
-        // A handler that calls the group: its caller is answered when the others have answered it.
-        .handle("sum", |who: Caller, (): ()| async move {
-            let rpc = who.dispatcher().ok_or("the program ends")?;
-            let options = CallOptions { timeout: who.remaining(), ..CallOptions::default() };
+        // A nested RPC: this handler responds after all members have responded to it.
+        .handle("sum", |caller: Caller, (): ()| async move {
+            let rpc = caller.dispatcher().ok_or("the dispatcher was dropped")?;
+            let options = CallOptions { timeout: caller.remaining(), ..CallOptions::default() };
             let shares = rpc.call_all::<_, u64>("share", (), options).await;
             let shares = shares.and_then(|s| s.all_ok()).map_err(|e| e.to_string())?;
             Ok(shares.iter().map(|(_, share)| share).sum::<u64>())
@@ -58,7 +58,7 @@ pub(crate) fn main() -> Result<(), Box<dyn std::error::Error>> {
 
         let short = CallOptions { timeout: Duration::from_millis(50), ..CallOptions::default() };
         match a.rpc.call::<_, u64>(to, "subtract", 1u64, short).await {
-            Err(RpcError::NoSuchMethod { method, .. }) => println!("nobody can {method}"),
+            Err(RpcError::NoSuchMethod { method, .. }) => println!("no such method: {method}"),
             other => println!("{other:?}"),
         }
         a.channel.close().await?;

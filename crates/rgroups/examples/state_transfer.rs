@@ -1,5 +1,5 @@
-//! A counter that all members share: whoever joins begins with the state of the others and misses
-//! no increment.
+//! A replicated counter. A joining member starts from another member's state and misses no
+//! increment.
 //!
 //! ```text
 //! cargo run --example state_transfer
@@ -12,20 +12,20 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 const INCREMENTS: u64 = 1000;
 
-/// One member's copy of the counter.
+/// One member's replica of the counter.
 struct Counter {
     events: Events,
     value: u64,
 }
 
 impl Counter {
-    /// Applies what happens until the counter stands at `goal` or the channel closes, and gives its
-    /// value to whoever asks.
+    /// Applies increments and serves state requests until the value reaches `goal` or the channel
+    /// closes.
     async fn follow(&mut self, goal: u64) -> Result<(), Failure> {
         while self.value < goal {
             match self.events.next().await {
                 Some(Event::Message(m)) if m.text() == Some("+1") => self.value += 1,
-                // Everything before this event is in the value, nothing behind it is.
+                // The value includes all earlier events and no later ones.
                 Some(Event::StateRequested(r)) => r.send(self.value.to_string()).await?,
                 Some(_) => {}
                 None => break,
@@ -37,13 +37,13 @@ impl Counter {
 
 async fn join(config: &Config, name: &str) -> Result<(Channel, Counter), Failure> {
     let builder = Channel::builder(config.clone()).name(name);
-    let within = Duration::from_secs(30);
-    let (ch, events, state) = builder.connect_with_state("counter", within).await?;
+    let timeout = Duration::from_secs(30);
+    let (ch, events, state) = builder.connect_with_state("counter", timeout).await?;
     let value = match state {
         Some(state) => std::str::from_utf8(state.bytes())?.parse()?,
         None => 0, // the first member
     };
-    println!("{name} begins at {value}");
+    println!("{name} starts at {value}");
     Ok((ch, Counter { events, value }))
 }
 
@@ -61,13 +61,13 @@ pub(crate) fn main() -> Result<(), Failure> {
             block_on(sender.send(Message::multicast("+1")))
         })
     });
-    // B joins somewhere in the middle.
+    // B joins while A is still sending.
     let (b, mut at_b) = block_on(join(&config, "B"))?;
     block_on(at_b.follow(INCREMENTS))?;
     increments.join().map_err(|_| "the sender failed")??;
     block_on(b.close())?;
     block_on(a.close())?;
     let at_a = first.join().map_err(|_| "A failed")??;
-    println!("A stands at {at_a}, B at {}", at_b.value);
-    if at_a == at_b.value { Ok(()) } else { Err("they differ".into()) }
+    println!("final value at A: {at_a}, at B: {}", at_b.value);
+    if at_a == at_b.value { Ok(()) } else { Err("the replicas differ".into()) }
 }

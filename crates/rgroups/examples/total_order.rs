@@ -1,5 +1,5 @@
-//! Two members that append to one log at the same time: with total order both have the same log,
-//! without asking each other.
+//! Two members append to a log concurrently. Total order gives both the same log without further
+//! coordination.
 //!
 //! `cargo run -p rgroups --example total_order`
 
@@ -13,7 +13,7 @@ async fn join(config: &Config, name: &str) -> Result<(Channel, Events), Failure>
     Ok(Channel::builder(config.clone()).name(name).connect("log").await?)
 }
 
-/// The log as one member sees it: all messages, its own too, as they are delivered.
+/// Returns one member's log: all messages, including its own, in delivery order.
 async fn read(mut events: Events, lines: usize) -> Vec<String> {
     let mut log = Vec::new();
     while log.len() < lines {

@@ -1,4 +1,7 @@
-//! The same verbs for programs without an executor: each call parks the thread until it is done.
+//! A blocking API for programs without an async executor.
+//!
+//! Each function parks the calling thread until the operation completes. Results and errors are
+//! those of the async function that it links to.
 
 use crate::driver::state::{State, StateReader};
 use crate::types::error::{CloseError, ConnectError, SendError};
@@ -7,13 +10,14 @@ use crate::{
 };
 use std::time::Duration;
 
-/// Joins, as [`ChannelBuilder::connect`].
+/// Joins a cluster. Blocking version of [`ChannelBuilder::connect`].
 pub fn connect(builder: ChannelBuilder, cluster: &str) -> Result<(Channel, Events), ConnectError> {
     let (ch, events) = block_on(builder.connect(cluster))?;
     Ok((Channel(ch), Events(events)))
 }
 
-/// Joins and fetches the state of another member, as [`ChannelBuilder::connect_with_state`].
+/// Joins a cluster and fetches the state. Blocking version of
+/// [`ChannelBuilder::connect_with_state`].
 pub fn connect_with_state(
     builder: ChannelBuilder,
     cluster: &str,
@@ -23,8 +27,10 @@ pub fn connect_with_state(
     Ok((Channel(ch), Events(events), state))
 }
 
-/// Joins and reads the state of another member piece by piece, as
-/// [`ChannelBuilder::connect_with_state_stream`]; the pieces with `block_on(reader.next())`.
+/// Joins a cluster and streams the state. Blocking version of
+/// [`ChannelBuilder::connect_with_state_stream`].
+///
+/// Read the chunks with `block_on(reader.next())`.
 pub fn connect_with_state_stream(
     builder: ChannelBuilder,
     cluster: &str,
@@ -34,7 +40,8 @@ pub fn connect_with_state_stream(
     Ok((Channel(ch), Events(events), state))
 }
 
-/// A channel whose calls park the thread. [`std::ops::Deref`] gives everything else.
+/// A channel with blocking methods. The other methods of [`crate::Channel`] are available through
+/// [`std::ops::Deref`].
 ///
 /// ```no_run
 /// use rgroups::{Channel, Config, Message, blocking};
@@ -51,12 +58,13 @@ pub fn connect_with_state_stream(
 pub struct Channel(crate::Channel);
 
 impl Channel {
-    /// As [`crate::Channel::send`].
+    /// Sends a message. Blocking version of [`crate::Channel::send`].
     pub fn send(&self, message: Message) -> Result<(), SendError> {
         block_on(self.0.send(message))
     }
 
-    /// As [`crate::Channel::send_and_wait`].
+    /// Sends a message and waits for acknowledgements. Blocking version of
+    /// [`crate::Channel::send_and_wait`].
     pub fn send_and_wait(
         &self,
         message: Message,
@@ -65,13 +73,15 @@ impl Channel {
         block_on(self.0.send_and_wait(message, sync))
     }
 
-    /// As [`crate::Channel::flush`].
+    /// Waits until earlier multicasts are delivered. Blocking version of [`crate::Channel::flush`].
     pub fn flush(&self, timeout: Option<Duration>) -> Result<SyncOutcome, SendError> {
         block_on(self.0.flush(timeout))
     }
 
-    /// As [`crate::Channel::fetch_state`]. Give a state to others with
-    /// `block_on(responder.send(..))`, see [`crate::StateResponder::send`].
+    /// Fetches another member's state. Blocking version of [`crate::Channel::fetch_state`].
+    ///
+    /// To provide a state, call `block_on(responder.send(..))`; see
+    /// [`crate::StateResponder::send`].
     pub fn fetch_state(
         &self,
         from: Option<Address>,
@@ -80,7 +90,7 @@ impl Channel {
         block_on(self.0.fetch_state(from, timeout))
     }
 
-    /// As [`crate::Channel::close`].
+    /// Leaves the cluster. Blocking version of [`crate::Channel::close`].
     pub fn close(self) -> Result<(), CloseError> {
         block_on(self.0.close())
     }
@@ -94,13 +104,13 @@ impl std::ops::Deref for Channel {
     }
 }
 
-/// The events as an iterator that parks the thread. A message counts as consumed when the next one
-/// is asked for.
+/// A blocking iterator over a channel's events. A message counts as consumed at the next call to
+/// `next`.
 #[derive(Debug)]
 pub struct Events(crate::Events);
 
 impl Events {
-    /// As [`crate::Events::fail`].
+    /// Marks the last returned message as failed. See [`crate::Events::fail`].
     pub fn fail(&mut self) {
         self.0.fail();
     }

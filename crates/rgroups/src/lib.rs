@@ -1,8 +1,10 @@
 #![deny(unsafe_code)]
-//! Reliable group communication: processes form a *cluster*, agree on who is in it (*views*), and
-//! send messages to all of it or to one member. Messages arrive in the order their sender sent
-//! them, at every member that stays, and senders go at the pace of the slowest reader. Speaks the
-//! protocol of [JGroups](http://www.jgroups.org) 5.5, so Java members can be in the same cluster.
+//! Reliable group communication, wire-compatible with [JGroups](http://www.jgroups.org) 5.5.
+//!
+//! Processes join a *cluster*, agree on its membership (*views*), and send messages to all members
+//! or to one. Every surviving member receives a sender's messages in the order in which they were
+//! sent, and flow control limits senders to the rate of the slowest reader. Rust and Java members
+//! can share a cluster.
 //!
 //! ```
 //! use rgroups::{Channel, Config, Event, Message};
@@ -24,27 +26,28 @@
 //! # Ok(()) }) }
 //! ```
 //!
-//! With `Config::udp()` the same program finds the other members of its network.
+//! With `Config::udp()`, the same program discovers other members on the local network.
 //!
-//! # What to know
+//! # Key concepts
 //!
-//! - [`docs/reference/guarantees.md`](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md) lists
-//!   every guarantee per stack, with its limits and the [`Event`] that signals each. In particular,
-//!   messages are not replayed after a partition, and locks, counters and leaders are only safe with
-//!   PRIMARY in the stack.
+//! -
+//!   [`docs/reference/guarantees.md`](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md)
+//!   lists every guarantee per stack, with its limits and the [`Event`] that signals each. In
+//!   particular, messages are not replayed after a partition, and locks, counters and leaders are
+//!   only safe with PRIMARY in the stack.
 //! - [`Channel::send`] resolves when flow control has *accepted* the message;
 //!   [`Channel::send_and_wait`] reports which members have *received* it.
-//! - [`Events`] must be read: unread messages are not given back to senders as credit. That is what
-//!   bounds memory everywhere without losing anything. A program may send from the loop in which it
-//!   reads.
-//! - Views and messages come in one stream. A message is delivered only while its sender is in the
-//!   receiver's view. Delivery in the view in which it was sent requires view synchrony.
-//! - The types work on any async executor; no runtime is needed. Every member has a thread of its
-//!   own, so a stalled application never delays heartbeats. Without a thread:
-//!   [`ChannelBuilder::connect_pumped`].
-//! - Logs go through `tracing`: one line per view, warnings about what is slow, nothing per message.
+//! - The application must read [`Events`]. Senders regain credit only for consumed messages, which
+//!   bounds memory on every member without dropping messages. It is safe to send from the loop that
+//!   reads events.
+//! - Views and messages arrive in one stream. A message is delivered only while its sender is in
+//!   the receiver's view. Delivery in the view in which it was sent requires view synchrony.
+//! - The API works on any async executor and needs no particular runtime. By default each member
+//!   runs on a dedicated thread, so a stalled application never delays heartbeats. For
+//!   alternatives, see [`Driver`] and [`ChannelBuilder::connect_pumped`].
+//! - Logging uses `tracing`: one record per view, warnings about slow members and operations, and
+//!   no record per message.
 
-mod block_on;
 pub mod blocking;
 mod channel;
 mod config;
@@ -57,7 +60,6 @@ pub mod protocol;
 mod services;
 mod types;
 
-pub use block_on::block_on;
 pub use channel::events::Events;
 pub use channel::receiver::{Failed, Receiver};
 pub use channel::{
@@ -71,6 +73,9 @@ pub use net::bind::{
     BIND_VARIABLE, BindChoice, BindOrigin, DEFAULT_BIND_RULE, IpVersion, NetInterface,
     NoBindAddress, choose_bind_addr, interfaces,
 };
+/// Runs a future to completion on the current thread, for programs without an async runtime.
+#[doc(no_inline)]
+pub use pollster::block_on;
 pub use rgroups_core::Endpoint;
 pub use services::counter::{Counter, CounterError};
 pub use services::leader::{Leader, Leaders};
@@ -88,53 +93,53 @@ pub use types::stats::{
 };
 pub use types::view::{View, ViewDiff, ViewId};
 
-/// The examples of the chapter on flow control are tests.
+/// Runs the examples of the flow control guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/flow-control.md")]
 struct FlowControlChapter;
 
-/// Those of the chapter on partitions too.
+/// Runs the examples of the partitions guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/partitions.md")]
 struct PartitionChapter;
 
-/// Those of the chapter on locks too.
+/// Runs the examples of the locks guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/locks.md")]
 struct LockChapter;
 
-/// Those of the chapter on view synchrony too.
+/// Runs the examples of the view synchrony guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/view-synchrony.md")]
 struct SynchronyChapter;
 
-/// Those of the chapter on sends too.
+/// Runs the examples of the sending guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/sending.md")]
 struct SendChapter;
 
-/// Those of the chapter on calls too.
+/// Runs the examples of the RPC guide as doctests.
 #[cfg(all(doctest, feature = "rpc"))]
 #[doc = include_str!("../../../docs/guide/rpc.md")]
-struct CallChapter;
+struct RpcChapter;
 
-/// Those of the chapter on maps too.
+/// Runs the examples of the map guide as doctests.
 #[cfg(all(doctest, feature = "rpc"))]
 #[doc = include_str!("../../../docs/guide/map.md")]
 struct MapChapter;
 
-/// And those of the chapter on states.
+/// Runs the examples of the state transfer guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/state-transfer.md")]
 struct StateChapter;
 
 const _: () = {
-    const fn shared<T: Send + std::marker::Sync>() {}
-    shared::<Channel>();
-    shared::<Message>();
-    shared::<View>();
-    shared::<rpc::Dispatcher>();
-    const fn sent<T: Send>() {}
-    sent::<Events>();
-    sent::<Pump>();
+    const fn assert_send_sync<T: Send + std::marker::Sync>() {}
+    assert_send_sync::<Channel>();
+    assert_send_sync::<Message>();
+    assert_send_sync::<View>();
+    assert_send_sync::<rpc::Dispatcher>();
+    const fn assert_send<T: Send>() {}
+    assert_send::<Events>();
+    assert_send::<Pump>();
 };

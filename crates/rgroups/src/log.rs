@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The number of records that may wait for the subscriber.
 const CAPACITY: usize = 1024;
-/// How long a member that ends waits for its last records.
+/// How long a terminating member waits for its last records to be emitted.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Record = Box<dyn FnOnce() + Send>;

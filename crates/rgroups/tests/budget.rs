@@ -1,4 +1,4 @@
-//! Credit that others have here is memory that they may take.
+//! The memory budget: credit granted to other members is memory that they may occupy.
 
 mod common;
 
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Metadata, Subscriber, span};
 
-/// Keeps what is logged, one line an event.
+/// Collects log output, one line per event.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<String>>>);
 
@@ -39,9 +39,9 @@ impl Subscriber for Log {
 }
 
 #[test]
-fn a_view_whose_credits_exceed_the_budget_is_warned_of_once_with_both_numbers() {
+fn credit_above_the_memory_budget_warns_once() {
     let log = Log::default();
-    tracing::subscriber::set_global_default(log.clone()).expect("the only one");
+    tracing::subscriber::set_global_default(log.clone()).expect("the only subscriber");
     let config = config(Kind::InProcess).set("MFC", "max_credits", "3M").expect("valid");
     let config = config.set("UFC", "max_credits", "2M").expect("valid");
     let join = |budget| {
@@ -55,13 +55,13 @@ fn a_view_whose_credits_exceed_the_budget_is_warned_of_once_with_both_numbers() 
     let _first = join(u64::MAX);
     let (_second, mut events) = join(4_000_000);
     // Records are emitted on another thread.
-    let deadline = std::time::Instant::now() + common::PATIENCE;
+    let deadline = std::time::Instant::now() + common::TIMEOUT;
     while warnings().is_empty() && std::time::Instant::now() < deadline {
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
-    let said = warnings();
-    assert_eq!(said.len(), 1, "5 MB of one other");
-    assert!(said[0].contains("5000000") && said[0].contains("4000000"), "{said:?}");
+    let logged = warnings();
+    assert_eq!(logged.len(), 1, "one other member has 5 MB of credit");
+    assert!(logged[0].contains("5000000") && logged[0].contains("4000000"), "{logged:?}");
     let _third = join(u64::MAX);
     loop {
         match block_on(events.next()) {

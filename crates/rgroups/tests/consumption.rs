@@ -1,8 +1,9 @@
-//! Reading is what keeps senders going: what is held while nobody reads, and who is told.
+//! Backpressure from the application: how much is buffered while events are not read, and how the
+//! stall is reported.
 
 mod common;
 
-use common::{Kind, Member, PATIENCE, cluster, config, join, message, numbered, numbers};
+use common::{Kind, Member, TIMEOUT, cluster, config, join, message, numbered, numbers};
 use rgroups::{AckOptions, Channel, Message, block_on};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
@@ -12,14 +13,14 @@ use tracing::{Metadata, Subscriber, span};
 
 const CREDITS: u64 = 2_000_000;
 
-/// Flow control costs a message at least this much.
-const LEAST_COST: u64 = 128;
+/// The minimum credit that flow control charges for a message, in bytes.
+const MIN_COST: u64 = 128;
 
 fn limited(kind: Kind) -> rgroups::Config {
     config(kind).set("MFC", "max_credits", "2M").expect("valid")
 }
 
-/// Waits until a thread that reports its progress has stopped for a while; tells how far it got.
+/// Waits until `progress` has been silent for 700 ms, and returns its last value.
 fn stalled(progress: &mpsc::Receiver<u32>) -> u32 {
     let mut last = 0;
     while let Ok(n) = progress.recv_timeout(Duration::from_millis(700)) {
@@ -28,8 +29,9 @@ fn stalled(progress: &mpsc::Receiver<u32>) -> u32 {
     last
 }
 
-/// What `m` holds of `from`, wherever it is: delivered and unread, and waiting for its turn.
-fn held(m: &Channel, from: rgroups::Address) -> (u64, u64) {
+/// Returns what `m` buffers from `from`: the delivered but unconsumed bytes, and the number of
+/// messages that are received but not yet delivered.
+fn buffered(m: &Channel, from: rgroups::Address) -> (u64, u64) {
     let inspection = block_on(m.inspect()).expect("open");
     let account = inspection.multicast_credits.iter().find(|c| c.peer == from).expect("a member");
     let windows = inspection.windows.iter().filter(|w| w.kind == "multicast" && w.peer == from);
@@ -37,7 +39,7 @@ fn held(m: &Channel, from: rgroups::Address) -> (u64, u64) {
     (account.unconsumed, waiting)
 }
 
-/// Between the socket and the application there is never more than the credit and one message.
+/// At most the credit plus one message is buffered between the socket and the application.
 fn unread_bytes_are_bounded_by_the_credit(kind: Kind, count: u32, size: usize) {
     let mut members = cluster(&limited(kind), 2);
     let (a, mut b) = (members.remove(0), members.remove(0));
@@ -54,29 +56,30 @@ fn unread_bytes_are_bounded_by_the_credit(kind: Kind, count: u32, size: usize) {
             }
         }
     });
-    let cost = (size as u64).max(LEAST_COST);
-    let so_far = stalled(&sent);
-    assert!(so_far < count, "the sender waits");
-    assert!(u64::from(so_far) * cost > CREDITS / 2, "blocked early: {so_far}");
-    let (unconsumed, waiting) = held(&b.ch, from);
+    let cost = (size as u64).max(MIN_COST);
+    let sent_count = stalled(&sent);
+    assert!(sent_count < count, "the sender waits");
+    assert!(u64::from(sent_count) * cost > CREDITS / 2, "blocked early: {sent_count}");
+    let (unconsumed, waiting) = buffered(&b.ch, from);
     let total = unconsumed + waiting * cost;
     assert!(total <= CREDITS + cost, "{total} bytes held, {unconsumed} of them delivered");
     let queued = b.ch.gauges().unconsumed_bytes;
     assert!(queued <= CREDITS + cost, "{queued} bytes queued");
-    let heard: Vec<u32> = numbers(&mut b, count as usize).into_iter().map(|(_, n)| n).collect();
-    assert_eq!(heard, (1..=count).collect::<Vec<_>>(), "nothing is lost");
+    let numbers_read: Vec<u32> =
+        numbers(&mut b, count as usize).into_iter().map(|(_, n)| n).collect();
+    assert_eq!(numbers_read, (1..=count).collect::<Vec<_>>(), "nothing is lost");
     sender.join().expect("all sent");
     block_on(ch.close()).expect("left");
     reader.join().expect("ended");
 }
 
 #[test]
-fn unread_large_messages_of_udp_are_bounded_by_the_credit() {
+fn unread_large_udp_messages_are_bounded_by_the_credit() {
     unread_bytes_are_bounded_by_the_credit(Kind::Udp, 400, 20_000);
 }
 
 #[test]
-fn unread_large_messages_of_tcp_are_bounded_by_the_credit() {
+fn unread_large_tcp_messages_are_bounded_by_the_credit() {
     unread_bytes_are_bounded_by_the_credit(Kind::Tcp, 400, 20_000);
 }
 
@@ -91,7 +94,7 @@ fn unread_fragmented_messages_are_bounded_by_the_credit_and_one_message() {
     unread_bytes_are_bounded_by_the_credit(kind, 16, 500_000);
 }
 
-/// Warnings of this process, as text.
+/// Collects the warnings of this process as text.
 #[derive(Debug, Clone, Default)]
 struct Log(Arc<Mutex<Vec<String>>>);
 
@@ -127,11 +130,11 @@ impl Subscriber for Log {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// 100 MB in a loop that never reads: the sender is one of its own receivers.
+/// Sends 100 MB without reading. The sender blocks because it receives its own multicasts.
 #[test]
-fn a_sender_that_does_not_read_is_told_that_it_blocks_itself_and_goes_on_when_it_reads() {
+fn self_blocked_sender_is_warned_and_resumes_on_read() {
     let log = Log::default();
-    tracing::subscriber::set_global_default(log.clone()).expect("the only one");
+    tracing::subscriber::set_global_default(log.clone()).expect("the only subscriber");
     let mut a = join(&limited(Kind::InProcess), "nobody reads");
     let ch = a.ch.clone();
     let (progress, sent) = mpsc::channel();
@@ -141,27 +144,27 @@ fn a_sender_that_does_not_read_is_told_that_it_blocks_itself_and_goes_on_when_it
             let _ = progress.send(n);
         }
     });
-    let so_far = stalled(&sent);
+    let sent_count = stalled(&sent);
     let state = (
-        held(&a.ch, a.ch.address()),
+        buffered(&a.ch, a.ch.address()),
         a.ch.gauges(),
         block_on(a.ch.inspect()).map(|i| i.multicast_credits),
     );
-    assert!(so_far < 60, "one credit, and one more while a call waits: {so_far}: {state:?}");
-    let end = Instant::now() + PATIENCE;
+    assert!(sent_count < 60, "exceeds the credit plus the overdraft: {sent_count}: {state:?}");
+    let end = Instant::now() + TIMEOUT;
     while a.ch.gauges().blocked_on != [a.ch.address()] {
         assert!(Instant::now() < end, "{:?}", a.ch.gauges());
         thread::sleep(Duration::from_millis(10));
     }
-    let said = log.0.lock().expect("no panic").clone();
-    let own = said.iter().find(|l| l.contains("nobody reads")).expect("said");
-    assert!(own.contains("RG0410") && own.contains("nobody polls its Events"), "{own}");
+    let logged = log.0.lock().expect("no panic").clone();
+    let own = logged.iter().find(|l| l.contains("nobody reads")).expect("a warning is logged");
+    assert!(own.contains("RG0410") && own.contains("is not being polled"), "{own}");
     assert_eq!(numbers(&mut a, 1000).len(), 1000);
     sender.join().expect("all sent");
 }
 
 #[test]
-fn a_synchronous_send_from_the_reading_task_needs_nobody_else_to_read_for_it() {
+fn synchronous_send_from_the_reading_task_completes() {
     let mut members = cluster(&config(Kind::Udp), 2);
     let (mut a, mut b) = (members.remove(0), members.remove(0));
     let reader = thread::spawn(move || {
@@ -180,9 +183,9 @@ fn a_synchronous_send_from_the_reading_task_needs_nobody_else_to_read_for_it() {
     reader.join().expect("all read");
 }
 
-/// Both wait for the other to read, and neither does: the wait is over when its time is.
+/// Each member waits for the other to read and neither does, so both sends time out.
 #[test]
-fn synchronous_sends_from_both_reading_tasks_end_and_name_the_other() {
+fn mutually_blocked_synchronous_sends_time_out() {
     let members = cluster(&config(Kind::InProcess), 2);
     let addresses: Vec<_> = members.iter().map(|m| m.ch.address()).collect();
     let sync = AckOptions { timeout: Some(Duration::from_secs(1)), ..AckOptions::default() };

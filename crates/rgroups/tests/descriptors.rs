@@ -1,5 +1,5 @@
-//! Closing is a barrier: afterwards no socket of the member exists. Alone in its file, because it
-//! counts the descriptors of the process.
+//! After `close` returns, no socket of the member remains open. This test has its own binary
+//! because it counts the file descriptors of the process.
 #![cfg(target_os = "linux")]
 
 mod common;
@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 fn descriptors() -> usize {
-    // A thread that just ended may take a moment to let go of its poll.
+    // A thread that has just ended may take a moment to close its poll descriptor.
     thread::sleep(Duration::from_millis(100));
     std::fs::read_dir("/proc/self/fd").expect("Linux").count()
 }
@@ -27,7 +27,7 @@ fn a_closed_or_failed_member_leaves_no_descriptor() {
         block_on(a.ch.close()).expect("leaves");
         if matches!(kind, Kind::Tcp) {
             let port = at.iter().map(|(_, at)| at.port()).min().expect("two");
-            TcpListener::bind(("127.0.0.1", port)).expect("free at once");
+            TcpListener::bind(("127.0.0.1", port)).expect("the port is free immediately");
         }
         block_on(b.ch.close()).expect("leaves");
     }

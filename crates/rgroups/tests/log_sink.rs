@@ -9,7 +9,7 @@ use tracing::span;
 
 static EVENTS: AtomicU32 = AtomicU32::new(0);
 
-/// Panics on the first event, and blocks for ever on the second.
+/// Panics on the first event, and blocks indefinitely on the second.
 struct BrokenSink;
 
 impl tracing::Subscriber for BrokenSink {

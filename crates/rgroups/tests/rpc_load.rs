@@ -1,14 +1,18 @@
-//! Calls at full speed while a member is killed and another one stands still: eight processes on the
-//! loopback interface, four of which call all the time.
+//! RPC under full load while one member is killed and another is paused. Eight processes run on the
+//! loopback interface, and four of them issue RPCs continuously.
 //!
 //! ```sh
 //! RGROUPS_LOAD=60 cargo test --release -p rgroups --test rpc_load -- --nocapture
 //! ```
 //!
-//! runs for a minute; without the variable it is a few seconds. Every call must end by its deadline, with
-//! one row for every member, and every row must be true: what a member answered it has carried out, what
-//! did not leave it has not, nothing was carried out twice, nobody is late before the deadline, and only the
-//! killed one has left.
+//! `RGROUPS_LOAD` is the duration in seconds (default 4). Every RPC must complete by its deadline
+//! with one result per member, and every result must be accurate:
+//!
+//! - A member that responded has executed the request.
+//! - A request that is reported as not sent was not executed.
+//! - No request is executed twice.
+//! - No timeout is reported before the deadline.
+//! - Only the killed member is reported as having left.
 #![cfg(all(unix, feature = "rpc"))]
 
 use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError};
@@ -23,26 +27,26 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const NAMES: [&str; 8] = ["C1", "C2", "C3", "C4", "M1", "M2", "KILLED", "PAUSED"];
-const CALLERS: usize = 4;
-/// Calls of one caller at a time.
-const AT_A_TIME: usize = 8;
+const CLIENTS: usize = 4;
+/// Concurrent RPCs per client.
+const CONCURRENCY: usize = 8;
 const DEADLINE: Duration = Duration::from_secs(1);
-/// What the machine may need to let a caller notice: eight processes share its processors.
+/// Allowance for scheduling delay, as eight processes share the CPUs.
 const SLACK: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-// ---- a member
+// ---- Member process
 
-/// What this member has carried out, by caller: the numbers of its calls, as bits.
+/// The requests that this member has executed: a bitmap of request numbers for each client.
 #[derive(Default)]
-struct Done {
-    of: HashMap<Address, Vec<u8>>,
+struct Executed {
+    by_client: HashMap<Address, Vec<u8>>,
     twice: u32,
 }
 
-impl Done {
-    fn note(&mut self, caller: Address, n: u32) {
-        let bits = self.of.entry(caller).or_default();
+impl Executed {
+    fn record(&mut self, caller: Address, n: u32) {
+        let bits = self.by_client.entry(caller).or_default();
         let (byte, bit) = (n as usize / 8, 1 << (n % 8));
         if bits.len() <= byte {
             bits.resize(byte + 1024, 0);
@@ -56,29 +60,29 @@ fn has(bits: &[u8], n: u32) -> bool {
     bits.get(n as usize / 8).is_some_and(|b| b & (1 << (n % 8)) != 0)
 }
 
-/// What a caller found.
+/// The results that a client observed.
 #[derive(Default)]
-struct Found {
+struct Observations {
     calls: u32,
     latest: Duration,
-    rows: HashMap<String, u64>,
-    /// Per member: calls that it answered, and calls that it never had.
-    answered: HashMap<Address, Vec<u32>>,
+    results: HashMap<String, u64>,
+    /// For each member, the requests that it responded to and those that it never accepted.
+    responded: HashMap<Address, Vec<u32>>,
     unsent: HashMap<Address, Vec<u32>>,
-    wrong: Vec<String>,
+    violations: Vec<String>,
 }
 
-fn serve(channel: &Channel) -> (Dispatcher, Arc<Mutex<Done>>) {
-    let done = Arc::new(Mutex::new(Done::default()));
+fn serve(channel: &Channel) -> (Dispatcher, Arc<Mutex<Executed>>) {
+    let done = Arc::new(Mutex::new(Executed::default()));
     let (work, report) = (Arc::clone(&done), Arc::clone(&done));
     let rpc = Dispatcher::builder(channel)
-        .handle("work", move |who: Caller, n: u32| {
-            work.lock().expect("not poisoned").note(who.from, n);
+        .handle("work", move |caller: Caller, n: u32| {
+            work.lock().expect("not poisoned").record(caller.from, n);
             async move { Ok(n ^ 0x5555) }
         })
-        .handle("done", move |who: Caller, (): ()| {
+        .handle("done", move |caller: Caller, (): ()| {
             let done = report.lock().expect("not poisoned");
-            let bits = done.of.get(&who.from).cloned().unwrap_or_default();
+            let bits = done.by_client.get(&caller.from).cloned().unwrap_or_default();
             let twice = done.twice;
             async move { Ok((bits, twice)) }
         })
@@ -86,63 +90,67 @@ fn serve(channel: &Channel) -> (Dispatcher, Arc<Mutex<Done>>) {
     (rpc, done)
 }
 
-fn call_at_full_speed(rpc: &Dispatcher, names: &HashMap<Address, String>, until: Instant) -> Found {
-    let (next, found) = (AtomicU32::new(0), Mutex::new(Found::default()));
+fn call_at_full_speed(
+    rpc: &Dispatcher,
+    names: &HashMap<Address, String>,
+    until: Instant,
+) -> Observations {
+    let (next, observed) = (AtomicU32::new(0), Mutex::new(Observations::default()));
     thread::scope(|scope| {
-        for _ in 0..AT_A_TIME {
+        for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 while Instant::now() < until {
                     let n = next.fetch_add(1, Ordering::Relaxed);
                     let options = CallOptions { timeout: DEADLINE, ..CallOptions::default() };
                     let began = Instant::now();
-                    let rows = block_on(rpc.call_all::<_, u32>("work", n, options));
+                    let results = block_on(rpc.call_all::<_, u32>("work", n, options));
                     let took = began.elapsed();
-                    let mut found = found.lock().expect("not poisoned");
-                    found.note(names, n, took, rows.map_err(|e| e.to_string()));
+                    let mut observed = observed.lock().expect("not poisoned");
+                    observed.record(names, n, took, results.map_err(|e| e.to_string()));
                 }
             });
         }
     });
-    found.into_inner().expect("not poisoned")
+    observed.into_inner().expect("not poisoned")
 }
 
-impl Found {
-    fn note(
+impl Observations {
+    fn record(
         &mut self,
         names: &HashMap<Address, String>,
         n: u32,
         took: Duration,
-        rows: Result<rgroups::rpc::Responses<u32>, String>,
+        results: Result<rgroups::rpc::Responses<u32>, String>,
     ) {
         self.calls += 1;
         self.latest = self.latest.max(took);
         if took > DEADLINE + SLACK {
-            self.wrong.push(format!("call {n} took {took:?}"));
+            self.violations.push(format!("call {n} took {took:?}"));
         }
-        let rows = match rows {
-            Ok(rows) => rows,
-            Err(why) => return self.wrong.push(format!("call {n}: {why}")),
+        let results = match results {
+            Ok(results) => results,
+            Err(why) => return self.violations.push(format!("call {n}: {why}")),
         };
-        if rows.len() != NAMES.len() && rows.len() != NAMES.len() - 1 {
-            self.wrong.push(format!("call {n} has {} rows", rows.len()));
+        if results.len() != NAMES.len() && results.len() != NAMES.len() - 1 {
+            self.violations.push(format!("call {n} has {} results", results.len()));
         }
-        for (member, row) in rows.iter() {
+        for (member, result) in results.iter() {
             let name = names.get(&member).map_or("?", String::as_str);
-            let kind = match row {
+            let kind = match result {
                 Ok(value) if *value == n ^ 0x5555 => {
-                    self.answered.entry(member).or_default().push(n);
-                    "answered"
+                    self.responded.entry(member).or_default().push(n);
+                    "responded"
                 }
                 Ok(value) => {
-                    self.wrong.push(format!("call {n} of {name}: {value}"));
+                    self.violations.push(format!("call {n} of {name}: {value}"));
                     "wrong value"
                 }
-                // Flow control waits for the slowest: what does not leave, leaves for nobody.
+                // Flow control waits for the slowest member, so an unsent request reaches none.
                 Err(RpcError::Timeout { sent: false, .. }) if took >= DEADLINE => {
                     self.unsent.entry(member).or_default().push(n);
                     "timeout, not sent"
                 }
-                // The machine may be too busy for anybody, but not before the time is over.
+                // Any member may time out on a busy machine, but not before the deadline.
                 Err(RpcError::Timeout { sent: true, .. }) if took >= DEADLINE => "timeout",
                 Err(RpcError::Left(_)) if name == "KILLED" => "left",
                 Err(RpcError::Overloaded(_)) if name == "PAUSED" => {
@@ -150,41 +158,42 @@ impl Found {
                     "overloaded"
                 }
                 Err(other) => {
-                    self.wrong.push(format!("call {n} of {name}: {other}"));
+                    self.violations.push(format!("call {n} of {name}: {other}"));
                     "wrong"
                 }
             };
-            *self.rows.entry(format!("{name} {kind}")).or_default() += 1;
+            *self.results.entry(format!("{name} {kind}")).or_default() += 1;
         }
     }
 
-    /// Compares the rows with what members say that they have carried out.
+    /// Compares the results with the requests that the members report as executed.
     fn compare(&mut self, rpc: &Dispatcher, names: &HashMap<Address, String>) {
-        let options = CallOptions { timeout: PATIENCE, ..CallOptions::default() };
+        let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let all = block_on(rpc.call_all::<_, (Vec<u8>, u32)>("done", (), options));
-        let all = all.and_then(rgroups::rpc::Responses::all_ok).expect("whoever is left answers");
+        let all =
+            all.and_then(rgroups::rpc::Responses::all_ok).expect("all surviving members respond");
         for (member, (bits, twice)) in all {
             let name = names.get(&member).map_or("?", String::as_str);
             let lost =
-                self.answered.get(&member).into_iter().flatten().filter(|n| !has(&bits, **n));
+                self.responded.get(&member).into_iter().flatten().filter(|n| !has(&bits, **n));
             let lost = lost.count();
             let unsent = self.unsent.get(&member).into_iter().flatten();
             let done = unsent.filter(|n| has(&bits, **n)).count();
             if (lost, done, twice) != (0, 0, 0) {
-                self.wrong.push(format!(
-                    "{name}: {lost} answered and not carried out, {done} said not to have left and \
-                     carried out, {twice} carried out twice"
+                self.violations.push(format!(
+                    "{name}: {lost} responded to but not executed, {done} reported as unsent but \
+                     executed, {twice} executed twice"
                 ));
             }
         }
     }
 }
 
-/// The life of one member; what it is told comes on standard input.
+/// Runs one member process, controlled through standard input.
 #[test]
 fn load_member() {
     let Ok(name) = std::env::var("RGROUPS_LOAD_MEMBER") else { return };
-    let port = std::env::var("RGROUPS_LOAD_PORT").expect("where the first one is");
+    let port = std::env::var("RGROUPS_LOAD_PORT").expect("the port of the first member");
     let first: SocketAddr = format!("127.0.0.1:{port}").parse().expect("an address");
     let config = Config::tcp([first.into()])
         .set("TCP", "bind_addr", "127.0.0.1")
@@ -196,9 +205,9 @@ fn load_member() {
         block_on(Channel::builder(config).name(name.as_str()).connect("load")).expect("joins");
     let (rpc, _done) = serve(&channel);
     println!("joined");
-    let mut orders = std::io::stdin().lock().lines();
-    let mut order = || orders.next().and_then(Result::ok);
-    assert_eq!(order().as_deref(), Some("all"));
+    let mut commands = std::io::stdin().lock().lines();
+    let mut command = || commands.next().and_then(Result::ok);
+    assert_eq!(command().as_deref(), Some("all"));
     let mut views = channel.views();
     while views.latest().members().len() < NAMES.len() {
         block_on(views.changed());
@@ -208,29 +217,29 @@ fn load_member() {
     let names: HashMap<Address, String> =
         view.members().iter().filter_map(|m| Some((*m, channel.name_of(*m)?))).collect();
     println!("ready");
-    let Some(seconds) = order().and_then(|s| s.parse::<f64>().ok()) else { return };
+    let Some(seconds) = command().and_then(|s| s.parse::<f64>().ok()) else { return };
     if name.starts_with('C') {
         let until = Instant::now() + Duration::from_secs_f64(seconds);
-        let mut found = call_at_full_speed(&rpc, &names, until);
+        let mut observed = call_at_full_speed(&rpc, &names, until);
         println!("called");
-        assert_eq!(order().as_deref(), Some("compare"));
-        found.compare(&rpc, &names);
-        println!("calls {}", found.calls);
-        println!("latest {}", found.latest.as_micros());
-        found.rows.iter().for_each(|(row, n)| println!("row {row}: {n}"));
-        found.wrong.iter().take(10).for_each(|w| println!("wrong {w}"));
+        assert_eq!(command().as_deref(), Some("compare"));
+        observed.compare(&rpc, &names);
+        println!("calls {}", observed.calls);
+        println!("latest {}", observed.latest.as_micros());
+        observed.results.iter().for_each(|(result, n)| println!("result {result}: {n}"));
+        observed.violations.iter().take(10).for_each(|w| println!("wrong {w}"));
         println!("found");
     }
-    // Until the others have compared too.
-    order();
+    // Keep serving until the other clients have compared their results.
+    command();
 }
 
-// ---- the eight
+// ---- Test driver
 
 struct Process {
     child: Child,
-    orders: ChildStdin,
-    said: Lines<BufReader<ChildStdout>>,
+    commands: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
 }
 
 impl Process {
@@ -242,22 +251,22 @@ impl Process {
             .stdout(Stdio::piped())
             .spawn()
             .expect("starts");
-        let orders = child.stdin.take().expect("piped");
-        let said = BufReader::new(child.stdout.take().expect("piped")).lines();
-        Process { child, orders, said }
+        let commands = child.stdin.take().expect("piped");
+        let output = BufReader::new(child.stdout.take().expect("piped")).lines();
+        Process { child, commands, output }
     }
 
-    fn order(&mut self, what: &str) {
-        writeln!(self.orders, "{what}").expect("it listens");
+    fn command(&mut self, text: &str) {
+        writeln!(self.commands, "{text}").expect("the process is running");
     }
 
-    /// What it says until this line.
-    fn hears(&mut self, line: &str) -> Vec<String> {
+    /// Returns the lines that the process prints before `line`.
+    fn read_until(&mut self, line: &str) -> Vec<String> {
         let mut lines = Vec::new();
         loop {
-            match self.said.next() {
-                Some(Ok(said)) if said.ends_with(line) => return lines,
-                Some(Ok(said)) => lines.push(said),
+            match self.output.next() {
+                Some(Ok(text)) if text.ends_with(line) => return lines,
+                Some(Ok(text)) => lines.push(text),
                 other => panic!("{other:?} instead of {line:?} after {lines:?}"),
             }
         }
@@ -265,23 +274,25 @@ impl Process {
 
     fn signal(&self, signal: &str) {
         let pid = self.child.id().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status().expect("there is kill");
+        let sent = Command::new("kill").args([signal, &pid]).status().expect("kill runs");
         assert!(sent.success());
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may be dead already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Ends the run when it takes too long: whoever waits for a process waits no longer.
+/// Kills all processes after `within`, which unblocks reads from them. Setting the returned flag
+/// disarms the watchdog.
 fn watchdog(all: &[Process], within: Duration) -> Arc<AtomicBool> {
-    let over = Arc::new(AtomicBool::new(false));
-    let (pids, seen) = (all.iter().map(|p| p.child.id()).collect::<Vec<_>>(), Arc::clone(&over));
+    let disarmed = Arc::new(AtomicBool::new(false));
+    let (pids, seen) =
+        (all.iter().map(|p| p.child.id()).collect::<Vec<_>>(), Arc::clone(&disarmed));
     thread::spawn(move || {
         let end = Instant::now() + within;
         while Instant::now() < end {
@@ -294,23 +305,23 @@ fn watchdog(all: &[Process], within: Duration) -> Arc<AtomicBool> {
             let _ = Command::new("kill").args(["-KILL", &pid.to_string()]).status();
         }
     });
-    over
+    disarmed
 }
 
 #[test]
-fn no_call_outlives_its_deadline_and_every_row_is_true_under_full_load() {
+fn rpcs_meet_deadlines_and_report_accurately_under_load() {
     let seconds: f64 = std::env::var("RGROUPS_LOAD").map_or(4.0, |s| s.parse().expect("seconds"));
     let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port");
     let mut all: Vec<Process> = Vec::new();
     for name in NAMES {
         let mut p = Process::start(name, port.port());
-        p.hears("joined");
+        p.read_until("joined");
         all.push(p);
     }
-    let over = watchdog(&all, PATIENCE + Duration::from_secs_f64(3.0 * seconds));
-    all.iter_mut().for_each(|p| p.order("all"));
-    all.iter_mut().for_each(|p| drop(p.hears("ready")));
-    all.iter_mut().for_each(|p| p.order(&seconds.to_string()));
+    let disarmed = watchdog(&all, TIMEOUT + Duration::from_secs_f64(3.0 * seconds));
+    all.iter_mut().for_each(|p| p.command("all"));
+    all.iter_mut().for_each(|p| drop(p.read_until("ready")));
+    all.iter_mut().for_each(|p| p.command(&seconds.to_string()));
     let part = |share: f64| thread::sleep(Duration::from_secs_f64(seconds * share));
     part(0.25);
     all[6].signal("-KILL");
@@ -318,18 +329,18 @@ fn no_call_outlives_its_deadline_and_every_row_is_true_under_full_load() {
     all[7].signal("-STOP");
     part(0.25);
     all[7].signal("-CONT");
-    all[..CALLERS].iter_mut().for_each(|p| drop(p.hears("called")));
+    all[..CLIENTS].iter_mut().for_each(|p| drop(p.read_until("called")));
     let mut sums: HashMap<String, u64> = HashMap::new();
-    let mut wrong = Vec::new();
-    for (p, name) in all[..CALLERS].iter_mut().zip(NAMES) {
-        p.order("compare");
-        for line in p.hears("found") {
+    let mut violations = Vec::new();
+    for (p, name) in all[..CLIENTS].iter_mut().zip(NAMES) {
+        p.command("compare");
+        for line in p.read_until("found") {
             let (key, value) = match line.split_once(' ') {
-                Some(("wrong", what)) => {
-                    wrong.push(format!("{name}: {what}"));
+                Some(("wrong", text)) => {
+                    violations.push(format!("{name}: {text}"));
                     continue;
                 }
-                Some(("row", row)) => row.rsplit_once(": ").expect("a number"),
+                Some(("result", result)) => result.rsplit_once(": ").expect("a number"),
                 Some((key, value)) => (key, value),
                 None => continue,
             };
@@ -338,10 +349,10 @@ fn no_call_outlives_its_deadline_and_every_row_is_true_under_full_load() {
             *sum = if key == "latest" { value.max(*sum) } else { *sum + value };
         }
     }
-    over.store(true, Ordering::Relaxed);
+    disarmed.store(true, Ordering::Relaxed);
     let (calls, latest) = (sums.remove("calls").unwrap_or(0), sums.remove("latest").unwrap_or(0));
     println!(
-        "{calls} calls of {} members in {seconds} s, {:.0} a second; the longest took {:.3} s with a \
+        "{calls} RPCs to {} members in {seconds} s, {:.0}/s; the longest took {:.3} s with a \
          deadline of {DEADLINE:?}",
         NAMES.len(),
         calls as f64 / seconds,
@@ -349,12 +360,12 @@ fn no_call_outlives_its_deadline_and_every_row_is_true_under_full_load() {
     );
     let mut sums: Vec<(String, u64)> = sums.into_iter().collect();
     sums.sort();
-    sums.iter().for_each(|(row, n)| println!("{row}: {n}"));
-    assert!(wrong.is_empty(), "{wrong:#?}");
-    assert!(calls > 100, "nothing was called");
-    for row in ["KILLED left", "M1 answered", "PAUSED answered"] {
-        assert!(sums.iter().any(|(r, n)| r == row && *n > 0), "no row {row:?}");
+    sums.iter().for_each(|(result, n)| println!("{result}: {n}"));
+    assert!(violations.is_empty(), "{violations:#?}");
+    assert!(calls > 100, "too few RPCs completed");
+    for result in ["KILLED left", "M1 responded", "PAUSED responded"] {
+        assert!(sums.iter().any(|(r, n)| r == result && *n > 0), "no result {result:?}");
     }
     let timed_out = |r: &str| r.starts_with("PAUSED timeout");
-    assert!(sums.iter().any(|(r, _)| timed_out(r)), "nobody stood still");
+    assert!(sums.iter().any(|(r, _)| timed_out(r)), "the paused member never timed out");
 }

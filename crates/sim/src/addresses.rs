@@ -1,5 +1,7 @@
-//! Where simulated hosts are: host number `n` is 10.x.y.z, its transport on port 7800, its failure
-//! detector on 7900, as the default stacks have it.
+//! Addresses of simulated hosts.
+//!
+//! Each host has an address in 10.0.0.0/8. As in the default stacks, its transport uses port 7800
+//! and its failure detector port 7900.
 
 use crate::network::Host;
 use rgroups_core::node::Bound;
@@ -11,26 +13,26 @@ const TRANSPORT_PORT: u16 = 7800;
 const MONITOR_PORT: u16 = 7900;
 const FIRST_EPHEMERAL: u16 = 32_768;
 
-/// The address of a host.
+/// Returns the IP address of a host.
 #[must_use]
 pub fn ip(host: Host) -> IpAddr {
     let n = host.0 as u32 + 1;
     IpAddr::V4(Ipv4Addr::from(0x0a00_0000 | (n & 0x00ff_ffff)))
 }
 
-/// Where the transport of a node on `host` receives.
+/// Returns the transport address of the node on `host`.
 #[must_use]
 pub fn transport(host: Host) -> SocketAddr {
     SocketAddr::new(ip(host), TRANSPORT_PORT)
 }
 
-/// Where the failure detector of a node on `host` listens.
+/// Returns the address on which the failure detector of the node on `host` listens.
 #[must_use]
 pub fn monitor(host: Host) -> SocketAddr {
     SocketAddr::new(ip(host), MONITOR_PORT)
 }
 
-/// The address that a connection from `host` comes from.
+/// Returns the source address of a connection that `host` opened.
 #[must_use]
 pub fn ephemeral(host: Host, conn: ConnId) -> SocketAddr {
     SocketAddr::new(ip(host), FIRST_EPHEMERAL + (conn.0 % 28_000) as u16)

@@ -1,11 +1,10 @@
-//! What will happen when: a heap ordered by time, ties in the order in which things were planned.
-//! And clocks that run too fast or too slow.
+//! The simulator's event queue, and a model of clock drift.
 
 use rgroups_core::{Duration, Time};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Future happenings.
+/// A queue of future events, ordered by time. Ties are in insertion order.
 #[derive(Debug)]
 pub struct Agenda<T> {
     heap: BinaryHeap<Reverse<Entry<T>>>,
@@ -16,8 +15,8 @@ pub struct Agenda<T> {
 struct Entry<T> {
     at: Time,
     order: u64,
-    /// In a box, because entries move within the heap.
-    what: Box<T>,
+    /// Boxed, because the heap moves its entries.
+    event: Box<T>,
 }
 
 impl<T> Entry<T> {
@@ -50,39 +49,38 @@ impl<T> Default for Agenda<T> {
 }
 
 impl<T> Agenda<T> {
-    /// Plans `what` for `at`.
-    pub fn plan(&mut self, at: Time, what: T) {
+    /// Schedules `event` for time `at`.
+    pub fn plan(&mut self, at: Time, event: T) {
         self.planned += 1;
-        self.heap.push(Reverse(Entry { at, order: self.planned, what: Box::new(what) }));
+        self.heap.push(Reverse(Entry { at, order: self.planned, event: Box::new(event) }));
     }
 
-    /// When the next thing happens.
+    /// Returns the time of the next event.
     #[must_use]
     pub fn next_at(&self) -> Option<Time> {
         self.heap.peek().map(|Reverse(e)| e.at)
     }
 
-    /// Takes the next thing if it happens at `limit` or before.
+    /// Removes and returns the next event if it is due at or before `limit`.
     pub fn take_until(&mut self, limit: Time) -> Option<(Time, T)> {
         if self.next_at()? > limit {
             return None;
         }
-        self.heap.pop().map(|Reverse(e)| (e.at, *e.what))
+        self.heap.pop().map(|Reverse(e)| (e.at, *e.event))
     }
 }
 
-/// A node's clock against the simulation's: it starts at another origin and gains (or loses) some
-/// millionths.
+/// The offset and rate error of a node's clock, relative to simulated time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drift {
-    /// What the clock shows at the beginning.
+    /// The clock's reading at simulated time zero.
     pub origin: Duration,
-    /// Millionths gained; negative: the clock is slow.
+    /// Rate error in parts per million. Negative if the clock is slow.
     pub ppm: i32,
 }
 
 impl Drift {
-    /// What the node's clock shows at `now`.
+    /// Returns the clock's reading at simulated time `now`.
     #[must_use]
     pub fn local(self, now: Time) -> Time {
         let gained = i128::from(now.0) * i128::from(self.ppm) / 1_000_000;
@@ -90,7 +88,7 @@ impl Drift {
         Time(u64::try_from(shown).unwrap_or(0))
     }
 
-    /// The first moment at which the node's clock shows at least `local`.
+    /// Returns the earliest simulated time at which the clock reads at least `local`.
     #[must_use]
     pub fn global(self, local: Time) -> Time {
         let since_start = i128::from(local.0) - self.origin.as_nanos() as i128;
@@ -109,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_happen_in_time_order_and_ties_in_planning_order() {
+    fn events_are_ordered_by_time_then_insertion() {
         let mut agenda = Agenda::default();
         agenda.plan(Time(5), "late");
         agenda.plan(Time(1), "first");
@@ -119,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_beyond_the_limit_is_taken() {
+    fn take_until_respects_the_limit() {
         let mut agenda = Agenda::default();
         agenda.plan(Time(5), ());
         assert_eq!(agenda.take_until(Time(4)), None);
@@ -127,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drifting_clock_reaches_a_local_time_at_the_global_time_it_says() {
+    fn global_time_inverts_local_time() {
         for ppm in [-200_000, -37, 0, 11, 300_000] {
             let drift = Drift { origin: Duration::from_secs(3), ppm };
             for local in [4_000_000_000, 4_000_000_001, 77_777_777_777] {

@@ -1,12 +1,12 @@
-//! What travels between hosts: counts by protocol and kind (what an idle group costs), and, of chosen
-//! protocols, the messages themselves.
+//! Counts messages between hosts by protocol and kind, for example to measure the cost of an idle
+//! group. Also captures the messages of selected protocols.
 
 use crate::headers::kind_of;
 use crate::network::Host;
 use rgroups_core::wire::{Frame, Message, ProtId};
 use std::collections::BTreeMap;
 
-/// How many messages of each kind went from one host to another. A multicast counts once for each
+/// The number of messages of each kind sent between hosts. A multicast counts once for each
 /// receiver other than its sender.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Census {
@@ -15,25 +15,26 @@ pub struct Census {
     kept: Vec<Kept>,
 }
 
-/// A message on its way. A multicast is kept once for each receiver.
+/// A captured message. A multicast is captured once per receiver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Kept {
-    /// From where.
+    /// The sending host.
     pub from: Host,
-    /// Where to.
+    /// The receiving host.
     pub to: Host,
-    /// As the receiver decodes it.
+    /// The message as the receiver decodes it.
     pub message: Message,
 }
 
 impl Census {
-    /// Counts, and keeps messages of which [`iter`](Self::iter) says that they are of these protocols.
+    /// Creates a census that also captures the messages whose label (see [`iter`](Self::iter))
+    /// names one of `protocols`.
     pub(crate) fn keeping(protocols: &[&str]) -> Self {
         let keeping = protocols.iter().map(|p| format!("{p} ")).collect();
         Self { keeping, ..Self::default() }
     }
 
-    /// Counts the messages of a packet. What is no packet counts as `undecodable`.
+    /// Counts the messages of a packet. A malformed packet counts as `undecodable`.
     pub(crate) fn packet(&mut self, from: Host, to: Host, packet: &bytes::Bytes) {
         let Ok(frame) = Frame::decode(packet.clone()) else {
             return self.add("undecodable".into());
@@ -47,7 +48,7 @@ impl Census {
         }
     }
 
-    /// The messages that were to be kept, in the order in which they were sent.
+    /// Returns the captured messages in the order they were sent.
     #[must_use]
     pub fn kept(&self) -> &[Kept] {
         &self.kept
@@ -57,20 +58,20 @@ impl Census {
         *self.counts.entry(label).or_default() += 1;
     }
 
-    /// Each kind, as `GMS VIEW`, and how often it was sent.
+    /// Returns each label, such as `GMS VIEW`, with its message count.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.counts.iter().map(|(label, n)| (label.as_str(), *n))
     }
 
-    /// How often this kind was sent.
+    /// Returns the number of messages sent with this label.
     #[must_use]
     pub fn count(&self, label: &str) -> u64 {
         self.counts.get(label).copied().unwrap_or(0)
     }
 }
 
-/// A message is named after the protocol that made it: the one whose header came first, above those
-/// that only carry it.
+/// Labels a message with the protocol that created it: the first header that does not belong to a
+/// protocol that merely carries it.
 pub(crate) fn label(m: &Message) -> String {
     const CARRIERS: [ProtId; 3] = [ProtId::TP, ProtId::NAKACK2, ProtId::UNICAST3];
     let headers = || m.headers.iter();

@@ -16,8 +16,8 @@ pub fn named_endpoint(host: Host) -> Endpoint {
     Endpoint::Name(format!("host-{}", host.0), addresses::transport(host).port())
 }
 
-/// Resolves a name of [`named_endpoint`]. Like the name of a container, it exists only once its host
-/// does: `hosts` is their number.
+/// Resolves a name from [`named_endpoint`]. Like a container name, it resolves only once its host
+/// exists. `hosts` is the current number of hosts.
 pub(crate) fn resolve(name: &str, hosts: usize) -> Result<Vec<IpAddr>, ProviderError> {
     let index = name.strip_prefix("host-").and_then(|n| n.parse().ok()).filter(|n| *n < hosts);
     Ok(vec![addresses::ip(Host(index.ok_or("unknown host")?))])
@@ -41,7 +41,7 @@ impl Store {
         ProtocolConfig::discovery("STORE_PING", ProtId(1000), move || store.clone())
     }
 
-    /// Makes every operation fail, or work again.
+    /// Sets whether every operation fails.
     pub fn set_down(&self, is_down: bool) {
         self.lock().is_down = is_down;
     }

@@ -1,5 +1,7 @@
-//! Rules that drop or delay certain messages on their way: "the next two VIEW messages of GMS from
-//! A to B". A packet with other messages in it goes on without the ones that were dropped.
+//! Rules that drop or delay selected messages in transit, such as "the next two GMS VIEW messages
+//! from A to B".
+//!
+//! Dropping a message does not affect the other messages in its packet.
 
 use crate::headers::kind_of;
 use crate::network::Host;
@@ -7,23 +9,23 @@ use bytes::Bytes;
 use rgroups_core::Duration;
 use rgroups_core::wire::{Encode, Frame, FrameBody, Message};
 
-/// Which messages a rule is about. An absent condition holds for all.
+/// Selects the messages that a rule applies to. A `None` field matches every message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pattern {
-    /// Sent by this host (which need not be the original sender).
+    /// The sending host, which need not be the message's original sender.
     pub from: Option<Host>,
-    /// On the way to this host.
+    /// The receiving host.
     pub to: Option<Host>,
-    /// With a header of this protocol, by JGroups' name: "GMS".
+    /// The JGroups name of a protocol whose header the message carries, such as "GMS".
     pub protocol: Option<String>,
-    /// And this header is of this kind, by JGroups' name: "VIEW".
+    /// The JGroups name of that header's type, such as "VIEW".
     pub kind: Option<String>,
-    /// And it carries this number.
+    /// The sequence number in that header.
     pub seqno: Option<i64>,
 }
 
 impl Pattern {
-    /// Messages of this kind of this protocol, from anybody to anybody.
+    /// Returns a pattern for one message kind of one protocol, between any hosts.
     #[must_use]
     pub fn of_kind(protocol: &str, kind: &str) -> Self {
         let (protocol, kind) = (Some(protocol.into()), Some(kind.into()));
@@ -31,45 +33,46 @@ impl Pattern {
     }
 }
 
-/// What happens to a message that matches.
+/// The action applied to a matching message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It does not arrive.
+    /// Drops the message.
     Drop,
-    /// Its packet arrives later by this much.
+    /// Delays the message's whole packet by this duration.
     Delay(Duration),
 }
 
-/// A rule.
+/// An action applied to messages that match a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     pattern: Pattern,
     action: Action,
-    /// How often it still applies; `None`: always.
+    /// Remaining applications; `None` means unlimited.
     left: Option<u32>,
 }
 
-/// What a rule makes of a packet.
+/// The result of applying a rule to a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing.
+    /// The packet is unchanged.
     Pass,
-    /// It is gone.
+    /// The packet is dropped.
     Drop,
-    /// It goes on with other contents.
+    /// The packet is replaced by these bytes.
     Replace(Bytes),
-    /// It arrives later.
+    /// The packet is delayed by this duration.
     Delay(Duration),
 }
 
 impl Rule {
-    /// Applies `action` to the next `times` messages that match, or to all of them.
+    /// Creates a rule that applies `action` to the next `times` matching messages, or to all of
+    /// them if `times` is `None`.
     #[must_use]
     pub fn new(pattern: Pattern, action: Action, times: Option<u32>) -> Self {
         Self { pattern, action, left: times }
     }
 
-    /// Whether it will never apply again.
+    /// Returns whether the rule has no applications left.
     #[must_use]
     pub fn is_spent(&self) -> bool {
         self.left == Some(0)
@@ -77,8 +80,8 @@ impl Rule {
 
     /// Applies the rule to a packet.
     pub fn apply(&mut self, from: Host, to: Host, packet: &Bytes) -> Verdict {
-        let on_the_way = |wanted: Option<Host>, is| wanted.is_none_or(|w| w == is);
-        if !on_the_way(self.pattern.from, from) || !on_the_way(self.pattern.to, to) {
+        let host_matches = |wanted: Option<Host>, is| wanted.is_none_or(|w| w == is);
+        if !host_matches(self.pattern.from, from) || !host_matches(self.pattern.to, to) {
             return Verdict::Pass;
         }
         let Ok(frame) = Frame::decode(packet.clone()) else { return Verdict::Pass };
@@ -114,7 +117,7 @@ impl Rule {
         }
     }
 
-    /// Whether the rule applies to `m`; if so, that was one of its times.
+    /// Returns whether the rule applies to `m`, and if so uses up one application.
     fn hits(&mut self, m: &Message) -> bool {
         if self.is_spent() || !self.pattern.matches(m) {
             return false;
@@ -170,19 +173,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_named_message_is_taken_out_of_a_packet() {
+    fn drop_removes_only_the_matching_message() {
         let verdict = drop_msg(Some(2), None).apply(Host(0), Host(1), &list(&[1, 2, 3]));
         assert_eq!(verdict, Verdict::Replace(list(&[1, 3])));
     }
 
     #[test]
-    fn a_packet_of_which_nothing_is_left_is_dropped() {
+    fn emptied_packet_is_dropped() {
         let verdict = drop_msg(None, None).apply(Host(0), Host(1), &list(&[1, 2]));
         assert_eq!(verdict, Verdict::Drop);
     }
 
     #[test]
-    fn a_rule_applies_as_often_as_it_says() {
+    fn rule_expires_after_its_count() {
         let mut rule = drop_msg(None, Some(1));
         assert_eq!(rule.apply(Host(0), Host(1), &list(&[1, 2])), Verdict::Replace(list(&[2])));
         assert!(rule.is_spent());
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_for_one_direction_leaves_the_other_alone() {
+    fn rule_applies_to_one_direction_only() {
         let pattern = Pattern { from: Some(Host(0)), to: Some(Host(1)), ..Pattern::default() };
         let mut rule = Rule::new(pattern, Action::Drop, None);
         assert_eq!(rule.apply(Host(1), Host(0), &list(&[1])), Verdict::Pass);

@@ -1,5 +1,7 @@
-//! Rules on byte streams: what a node writes to a connection is taken apart into frames, filtered,
-//! and put together again. What is no whole number of frames passes untouched.
+//! Applies filter rules to byte streams.
+//!
+//! Each write to a connection is decoded into frames, filtered and encoded again. A write that does
+//! not consist of whole frames passes unchanged.
 
 use crate::network::{Host, Network};
 use bytes::{Bytes, BytesMut};
@@ -8,7 +10,7 @@ use rgroups_core::wire::tcp::{
     StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
 };
 
-/// `bytes` without what the rules drop. Rules that delay do not apply to streams.
+/// Returns `bytes` without the messages that the rules drop. Delay rules do not apply to streams.
 pub(crate) fn filter_frames(from: Host, to: Host, bytes: Bytes, net: &mut Network) -> Bytes {
     let handshake_first = bytes.starts_with(b"bela");
     let mut decoder = if handshake_first {

@@ -1,11 +1,11 @@
-//! Names of what travels: protocol and kind of a message, as rules and transcripts say them.
+//! Names of message kinds, as used in filter rules and transcripts.
 
 use rgroups_core::wire::header::{
     FcHeader, FdSock2Kind, GmsKind, Header, Merge3Header, NakAckHeader, PingKind, RsvpKind,
     StableKind, UnicastHeader, VerifyKind,
 };
 
-/// The kind that a header states, in JGroups' words, and the number it carries, if any.
+/// Returns the JGroups name of a header's type, and its sequence number or id if it has one.
 #[must_use]
 pub fn kind_of(header: &Header) -> (&'static str, Option<i64>) {
     match header {
@@ -56,7 +56,7 @@ pub fn kind_of(header: &Header) -> (&'static str, Option<i64>) {
         },
         Header::Frag(h) => ("FRAG", Some(i64::from(h.frag))),
         Header::Heartbeat => ("HEARTBEAT", None),
-        // The rest has one kind each, or none that a rule could want to tell apart.
+        // Other headers have a single type, or none that rules need to distinguish.
         _ => ("*", None),
     }
 }

@@ -1,9 +1,9 @@
-//! A whole cluster on one simulated clock, from one seed.
+//! Deterministic simulation of a whole cluster on one virtual clock, driven by one seed.
 //!
-//! A [`Cluster`] runs real nodes ([`rgroups_core::node::Node`], with all codecs and connection
-//! rules) over a simulated [`network`] and simulated [`connections`], with faults of every kind.
-//! What happens is recorded as a [`history`]; the [`oracle`]s judge it by named invariants; a
-//! [`transcript`] makes it readable and comparable.
+//! A [`Cluster`] runs real nodes ([`rgroups_core::node::Node`], including codecs and connection
+//! handling) over a simulated [`network`] and simulated [`connections`], and injects faults. Each
+//! run is recorded as a [`history`], which the [`oracle`]s check against named invariants. A
+//! [`transcript`] renders a run as text, for reading and comparison.
 
 pub mod addresses;
 pub mod agenda;

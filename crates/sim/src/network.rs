@@ -1,8 +1,8 @@
-//! The network between hosts: how long a packet takes, whether it arrives at all, and how often.
+//! The network model: delay, loss, duplication and partitions between hosts.
 //!
-//! It decides about packets and holds none: datagrams are planned by the cluster, bytes of
-//! connections by [`crate::connections`]. Hosts are numbered; whoever runs on them is not its
-//! business.
+//! The network decides each packet's fate but stores no packets. The cluster schedules datagrams,
+//! and [`crate::connections`] schedules stream data. The network knows only host indices, not the
+//! processes that run on the hosts.
 
 use crate::census::Census;
 use crate::filter::{Rule, Verdict};
@@ -10,32 +10,32 @@ use bytes::Bytes;
 use rgroups_core::{Duration, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A machine with one physical address, for the whole run. Incarnations of a node come and go on
-/// it.
+/// A machine with one physical address for the whole run. Successive incarnations of a node run on
+/// the same host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Host(pub usize);
 
-/// The quality of the way from one host to another.
+/// The properties of the one-way path between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Link {
-    /// Time a packet takes at least.
+    /// Minimum latency.
     pub delay: Duration,
-    /// Up to this much more.
+    /// Maximum random latency added to `delay`.
     pub jitter: Duration,
-    /// Share of packets lost.
+    /// Probability that a packet is lost.
     pub loss: f64,
-    /// Share of packets that arrive twice.
+    /// Probability that a packet arrives twice.
     pub duplication: f64,
-    /// Share of packets held back so long that later ones overtake them.
+    /// Probability that a packet is delayed enough for later packets to overtake it.
     pub reordering: f64,
-    /// Bytes a second; `None`: any number.
+    /// Bandwidth in bytes per second; `None` means unlimited.
     pub bandwidth: Option<u64>,
-    /// Datagrams above this size are lost.
+    /// Maximum datagram size in bytes. Larger datagrams are lost.
     pub mtu: usize,
 }
 
 impl Link {
-    /// A quiet local network: 0.1 to 0.3 ms, nothing lost.
+    /// Returns a lossless LAN link with a latency of 0.1 to 0.3 ms.
     #[must_use]
     pub const fn lan() -> Self {
         Self {
@@ -49,17 +49,17 @@ impl Link {
         }
     }
 
-    /// The lossy profile: 5 % lost, 5 % reordered, 2 % duplicated.
+    /// Returns a LAN link with 5 % loss, 5 % reordering and 2 % duplication.
     #[must_use]
     pub const fn lossy() -> Self {
         Self { loss: 0.05, duplication: 0.02, reordering: 0.05, ..Self::lan() }
     }
 }
 
-/// What the network does with packets.
+/// The links, partitions and filter rules between all hosts.
 #[derive(Debug)]
 pub struct Network {
-    /// The way between hosts that have no own entry in `links`.
+    /// The link between hosts for which [`Network::set_link`] has not been called.
     pub default_link: Link,
     links: BTreeMap<(Host, Host), Link>,
     groups: Vec<BTreeSet<Host>>,
@@ -71,7 +71,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// All hosts connected by `link`.
+    /// Creates a network that connects all hosts by `link`.
     #[must_use]
     pub fn new(link: Link) -> Self {
         Self {
@@ -86,40 +86,41 @@ impl Network {
         }
     }
 
-    /// The way from `from` to `to`.
+    /// Returns the link from `from` to `to`.
     #[must_use]
     pub fn link(&self, from: Host, to: Host) -> Link {
         self.links.get(&(from, to)).copied().unwrap_or(self.default_link)
     }
 
-    /// Gives the way from `from` to `to` a quality of its own.
+    /// Overrides the link from `from` to `to`.
     pub fn set_link(&mut self, from: Host, to: Host, link: Link) {
         self.links.insert((from, to), link);
     }
 
-    /// Only hosts of the same group reach each other; a host in no group reaches nobody.
+    /// Partitions the network. Only hosts in the same group reach each other, and a host in no
+    /// group is isolated.
     pub fn partition(&mut self, groups: Vec<BTreeSet<Host>>) {
         self.groups = groups;
     }
 
-    /// Nothing gets from `from` to `to` any more; the other direction stays.
+    /// Blocks traffic from `from` to `to`. The opposite direction is unaffected.
     pub fn cut(&mut self, from: Host, to: Host) {
         self.cuts.insert((from, to));
     }
 
-    /// Ends partitions and cuts. Link qualities and rules stay.
+    /// Removes all partitions and cuts. Links and rules are unchanged.
     pub fn heal(&mut self) {
         self.groups.clear();
         self.cuts.clear();
     }
 
-    /// Everything back to `link`, without partitions, cuts and rules.
+    /// Resets every link to `link`, and removes all partitions, cuts and rules.
     pub fn repair(&mut self, link: Link) {
         let (largest, census) = (self.largest, self.census.take());
         *self = Self { largest, census, ..Self::new(link) };
     }
 
-    /// Whether packets get from `from` to `to`.
+    /// Returns whether packets from `from` can reach `to`.
     #[must_use]
     pub fn reaches(&self, from: Host, to: Host) -> bool {
         if from == to {
@@ -130,7 +131,7 @@ impl Network {
         together && !self.cuts.contains(&(from, to))
     }
 
-    /// Adds a rule for packets with certain messages in them.
+    /// Adds a filter rule.
     pub fn add_rule(&mut self, rule: Rule) {
         self.rules.push(rule);
     }
@@ -140,31 +141,30 @@ impl Network {
         self.rules.clear();
     }
 
-    /// Whether packets have to be looked into: there is a rule that may still apply, or they are
-    /// counted.
+    /// Returns whether packets must be decoded, because a rule is active or a census is running.
     #[must_use]
-    pub fn looks_into_packets(&self) -> bool {
+    pub fn inspects_packets(&self) -> bool {
         self.census.is_some() || self.rules.iter().any(|r| !r.is_spent())
     }
 
-    /// From now on counts what is sent, and keeps the messages of these protocols.
+    /// Starts counting messages, and capturing those of the protocols in `keeping`.
     pub fn start_census(&mut self, keeping: &[&str]) {
         self.census = Some(Census::keeping(keeping));
     }
 
-    /// What was sent since [`Network::start_census`].
+    /// Returns the messages sent since [`Network::start_census`].
     #[must_use]
     pub fn census(&self) -> Option<&Census> {
         self.census.as_ref()
     }
 
-    /// The largest datagram sent so far.
+    /// Returns the size in bytes of the largest datagram sent so far.
     #[must_use]
     pub fn largest_datagram(&self) -> usize {
         self.largest
     }
 
-    /// What the rules make of a packet on its way to `to`: `None` if nothing is left of it.
+    /// Applies the rules to a packet. Returns `None` if the whole packet is dropped.
     pub fn filter(&mut self, from: Host, to: Host, packet: Bytes) -> Option<Filtered> {
         if let Some(census) = self.census.as_mut().filter(|_| from != to) {
             census.packet(from, to, &packet);
@@ -181,7 +181,7 @@ impl Network {
         Some(out)
     }
 
-    /// When the copies of a datagram arrive: no, one or two moments.
+    /// Returns the arrival times of a datagram: none if it is lost, two if it is duplicated.
     pub fn arrivals(
         &mut self,
         from: Host,
@@ -211,7 +211,8 @@ impl Network {
             .collect()
     }
 
-    /// When `length` bytes have left `from`, one after the other where bandwidth is limited.
+    /// Returns the time at which `from` finishes transmitting `length` bytes. Transmissions queue
+    /// on a link with limited bandwidth.
     pub fn transmission_end(&mut self, from: Host, to: Host, length: usize, now: Time) -> Time {
         let Some(rate) = self.link(from, to).bandwidth else { return now };
         let free = self.busy_until.get(&(from, to)).copied().unwrap_or(now).max(now);
@@ -221,12 +222,12 @@ impl Network {
     }
 }
 
-/// A packet after the rules.
+/// A packet after the rules have been applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filtered {
-    /// What is left of it.
+    /// The packet without the dropped messages.
     pub packet: Bytes,
-    /// How much later than others it arrives.
+    /// The delay that the rules added.
     pub extra_delay: Duration,
 }
 
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_lets_packets_pass_within_groups_only() {
+    fn partition_blocks_traffic_between_groups() {
         let mut net = Network::new(Link::lan());
         net.partition(vec![BTreeSet::from([A, B]), BTreeSet::from([C])]);
         assert!(net.reaches(A, B) && net.reaches(C, C));
@@ -253,14 +254,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_has_one_direction() {
+    fn cut_blocks_one_direction() {
         let mut net = Network::new(Link::lan());
         net.cut(A, B);
         assert!(!net.reaches(A, B) && net.reaches(B, A));
     }
 
     #[test]
-    fn loss_and_duplication_have_about_the_configured_share() {
+    fn loss_and_duplication_match_configured_rates() {
         let mut net = Network::new(Link { loss: 0.1, duplication: 0.2, ..Link::lan() });
         let mut rng = Rng::new(1);
         let counts: Vec<usize> = (0..10_000).map(|_| arrivals(&mut net, A, B, &mut rng)).collect();
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_of_the_mtu_passes_and_one_byte_more_does_not() {
+    fn datagram_above_the_mtu_is_lost() {
         let mut net = Network::new(Link { mtu: 1_400, ..Link::lan() });
         let mut rng = Rng::new(1);
         assert_eq!(net.arrivals(A, B, 1_400, Time::ZERO, &mut rng).len(), 1);
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn limited_bandwidth_queues_packets_behind_each_other() {
+    fn limited_bandwidth_queues_packets() {
         let link = Link { bandwidth: Some(1_000_000), jitter: Duration::ZERO, ..Link::lan() };
         let mut net = Network::new(link);
         let mut rng = Rng::new(1);

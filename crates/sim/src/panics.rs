@@ -1,5 +1,7 @@
-//! A panic in a simulated stack is a finding, not the end of the simulator. Its text and place are
-//! kept for the report instead of being printed.
+//! Catches panics in simulated stacks.
+//!
+//! Such a panic is a violation and must not abort the simulator. Its message and location are
+//! captured for the report instead of being printed.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -7,20 +9,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Once;
 
 thread_local! {
-    static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
-    static IN_A_STACK: Cell<bool> = const { Cell::new(false) };
+    static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
+    static IN_STACK: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on panics in simulated stacks are noted, not printed. For swarms, where a thousand seeds
-/// may find the same one. All others are printed as before.
+/// Installs a panic hook that records panics in simulated stacks instead of printing them, because
+/// many seeds of a swarm may hit the same one. Other panics go to the previous hook.
 pub(crate) fn silence() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let before = take_hook();
         set_hook(Box::new(move |info| {
-            if IN_A_STACK.get() {
-                let place = info.location().map(ToString::to_string);
-                PLACE.with(|p| *p.borrow_mut() = place);
+            if IN_STACK.get() {
+                let location = info.location().map(ToString::to_string);
+                LOCATION.with(|p| *p.borrow_mut() = location);
             } else {
                 before(info);
             }
@@ -28,11 +30,12 @@ pub(crate) fn silence() {
     });
 }
 
-/// Runs a part of a stack; the error is what its panic said, and where it was if that was noted.
+/// Runs stack code and catches a panic. The error is the panic message, with its location if
+/// [`silence`] has been called.
 pub(crate) fn guarded(f: impl FnOnce()) -> Result<(), String> {
-    IN_A_STACK.set(true);
+    IN_STACK.set(true);
     let result = catch_unwind(AssertUnwindSafe(f));
-    IN_A_STACK.set(false);
+    IN_STACK.set(false);
     result.map_err(|panic| text_of(panic.as_ref()))
 }
 
@@ -41,9 +44,9 @@ fn text_of(panic: &(dyn Any + Send)) -> String {
         .downcast_ref::<&str>()
         .map(|s| (*s).to_owned())
         .or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "without a text".to_owned());
-    match PLACE.with(|p| p.borrow_mut().take()) {
-        Some(place) => format!("{text} ({place})"),
+        .unwrap_or_else(|| "non-string panic payload".to_owned());
+    match LOCATION.with(|p| p.borrow_mut().take()) {
+        Some(location) => format!("{text} ({location})"),
         None => text,
     }
 }
@@ -53,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_panic_of_a_stack_is_noted_and_others_are_not() {
+    fn only_stack_panics_are_recorded() {
         silence();
         let text = guarded(|| panic!("wrong")).expect_err("it panics");
         assert!(text.starts_with("wrong (") && text.contains("panics.rs"), "{text}");

@@ -1,10 +1,11 @@
-//! What applications send: every payload names its message and can be checked to the last byte.
+//! Application payloads. Each payload contains its message id, and every byte of it can be
+//! verified.
 
 use crate::history::MessageId;
 use bytes::{BufMut, Bytes, BytesMut};
 use rgroups_core::wire::{Body, Message, Object, Value};
 
-/// The smallest payload: a mark and the message's number.
+/// Minimum payload size in bytes: a marker and the message id.
 pub const SMALLEST: usize = 8;
 
 const MARK: u32 = 0x7267_7031;
@@ -27,7 +28,7 @@ impl Kind {
     /// All kinds.
     pub const ALL: [Kind; 4] = [Kind::Bytes, Kind::Object, Kind::Composite, Kind::Empty];
 
-    /// Its name in saved scenarios.
+    /// Returns the name used in saved scenarios.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -38,14 +39,14 @@ impl Kind {
         }
     }
 
-    /// A body of this kind around `content`.
+    /// Wraps `content` in a body of this kind.
     #[must_use]
     pub fn wrap(self, mut content: Bytes) -> Body {
         match self {
             Kind::Bytes => Body::bytes(content),
             Kind::Object => Body::object(Object::Primitive(Value::Bytes(content))),
             Kind::Composite => {
-                // The first part keeps the identification in one piece, for `found_in`.
+                // The first part keeps the marker and id contiguous, for `found_in`.
                 let first = content.split_to((content.len() / 2).max(SMALLEST).min(content.len()));
                 Body::Composite([first, content].map(|b| Message::multicast(Body::bytes(b))).into())
             }
@@ -53,7 +54,7 @@ impl Kind {
         }
     }
 
-    /// The inverse of [`Kind::wrap`].
+    /// Returns the kind and content of a body. The inverse of [`Kind::wrap`].
     #[must_use]
     pub fn unwrap(body: &Body) -> Option<(Kind, Bytes)> {
         match body {
@@ -72,7 +73,7 @@ impl Kind {
     }
 }
 
-/// The payload of a message, at least [`SMALLEST`] bytes.
+/// Creates the payload of a message, at least [`SMALLEST`] bytes long.
 #[must_use]
 pub fn make(message: MessageId, size: usize) -> Bytes {
     let size = size.max(SMALLEST);
@@ -84,7 +85,7 @@ pub fn make(message: MessageId, size: usize) -> Bytes {
     b.freeze()
 }
 
-/// Which message a payload is of, if it is exactly what [`make`] made.
+/// Returns the id in a payload, if the payload is exactly as [`make`] created it.
 #[must_use]
 pub fn read(bytes: &[u8]) -> Option<MessageId> {
     let mark = u32::from_be_bytes(bytes.get(0..4)?.try_into().ok()?);
@@ -93,7 +94,7 @@ pub fn read(bytes: &[u8]) -> Option<MessageId> {
     (mark == MARK && whole).then_some(message)
 }
 
-/// The messages whose payloads begin somewhere in these bytes.
+/// Returns the ids of all payloads that start within `bytes`.
 pub fn found_in(bytes: &[u8]) -> impl Iterator<Item = MessageId> + '_ {
     let mark = MARK.to_be_bytes();
     let begins = bytes.windows(SMALLEST).filter(move |w| w[..mark.len()] == mark);
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_is_read_back_and_one_wrong_byte_is_noticed() {
+    fn payload_round_trips_and_detects_corruption() {
         let bytes = make(MessageId(77), 3_000);
         assert_eq!(read(&bytes), Some(MessageId(77)));
         let mut wrong = bytes.to_vec();

@@ -1,5 +1,5 @@
-//! Large groups on the simulated clock: how long they take to form, to lose a member and to merge, and
-//! what they send for it.
+//! Measures the simulated time and traffic that a large group needs to form, exclude a member and
+//! merge.
 
 use crate::cluster::{Cluster, Settings, transport_addresses};
 use crate::swarm::node_name;
@@ -8,12 +8,12 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Time};
 use std::time::Instant;
 
-/// How the members of a large group reach each other.
+/// The transport of a measured group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Medium {
-    /// Datagrams with IP multicast.
+    /// UDP with IP multicast.
     Udp,
-    /// Connections, with three initial hosts.
+    /// TCP with three initial hosts.
     Tcp,
 }
 
@@ -23,28 +23,28 @@ impl std::str::FromStr for Medium {
         match s {
             "udp" => Ok(Medium::Udp),
             "tcp" => Ok(Medium::Tcp),
-            other => Err(format!("no transport {other:?}; there are udp and tcp")),
+            other => Err(format!("unknown transport {other:?}; expected udp or tcp")),
         }
     }
 }
 
-/// A part of the life of a group.
+/// A step of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// One process begins; ten seconds later all others start at the same moment.
+    /// One process starts. Ten seconds later, all others start simultaneously.
     Join,
-    /// A minute in which nothing happens.
+    /// The group idles for one minute.
     Idle,
-    /// A member in the middle dies.
+    /// A member in the middle of the group crashes.
     Crash,
-    /// The network splits in halves, until both have noticed.
+    /// The network is partitioned into halves, until both have installed their own view.
     Split,
-    /// It heals.
+    /// The partition heals.
     Merge,
 }
 
 impl Step {
-    /// Its name in tables.
+    /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -57,24 +57,25 @@ impl Step {
     }
 }
 
-/// What a step took.
+/// The cost of one step.
 #[derive(Clone, Debug)]
 pub struct Measured {
-    /// Which.
+    /// The step.
     pub step: Step,
-    /// Members at its beginning, with those who join.
+    /// The number of members started for the measurement.
     pub members: usize,
-    /// Until all had the view that was to come; `None`: they had not within ten minutes.
+    /// Simulated time until all members installed the expected view, or `None` after a timeout of
+    /// ten minutes.
     pub took: Option<Duration>,
-    /// What left the nodes meanwhile.
+    /// Traffic sent during the step.
     pub traffic: Traffic,
-    /// Views that the first member installed meanwhile.
+    /// The increase of the highest view id during the step.
     pub views: u64,
-    /// How long the simulation of it took.
+    /// Wall-clock time spent simulating the step.
     pub real: std::time::Duration,
 }
 
-/// Until then a step must be over.
+/// Timeout of one step.
 const LIMIT: Duration = Duration::from_secs(600);
 
 struct Group {
@@ -83,8 +84,12 @@ struct Group {
     measured: Vec<Measured>,
 }
 
-/// Runs all steps with so many members; `told` is told of each.
-pub fn measure(members: usize, medium: Medium, told: &mut dyn FnMut(&Measured)) -> Vec<Measured> {
+/// Runs all steps on a group of `members` members. Calls `on_step` after each step.
+pub fn measure(
+    members: usize,
+    medium: Medium,
+    on_step: &mut dyn FnMut(&Measured),
+) -> Vec<Measured> {
     let plan = match medium {
         Medium::Udp => StackPlan::udp(),
         Medium::Tcp => StackPlan::tcp(transport_addresses(members.min(3))),
@@ -94,22 +99,22 @@ pub fn measure(members: usize, medium: Medium, told: &mut dyn FnMut(&Measured)) 
     let names: Vec<String> = (0..members).map(node_name).collect();
     let mut g = Group { cluster: Cluster::new(quiet), names, measured: Vec::new() };
     let all = members;
-    g.step(Step::Join, told, |c, names| {
+    g.step(Step::Join, on_step, |c, names| {
         c.start(&names[0]);
         c.run_for(Duration::from_secs(10));
         names[1..].iter().for_each(|n| c.start(n));
         until(c, |c| are_in_views_of(c, &[all]))
     });
-    g.step(Step::Idle, told, |c, _| {
+    g.step(Step::Idle, on_step, |c, _| {
         c.run_for(Duration::from_secs(60));
         are_in_views_of(c, &[all])
     });
-    g.step(Step::Crash, told, |c, names| {
+    g.step(Step::Crash, on_step, |c, names| {
         c.crash(&names[all / 2]);
         until(c, |c| are_in_views_of(c, &[all - 1]))
     });
     let half = all / 2;
-    g.step(Step::Split, told, |c, names| {
+    g.step(Step::Split, on_step, |c, names| {
         let (one, other) = names.split_at(half);
         let borrowed = |part: &[String]| -> Vec<String> { part.to_vec() };
         let (one, other) = (borrowed(one), borrowed(other));
@@ -118,7 +123,7 @@ pub fn measure(members: usize, medium: Medium, told: &mut dyn FnMut(&Measured)) 
         c.partition(&[&one, &other]);
         until(c, |c| are_in_views_of(c, &[half, all - 1 - half]))
     });
-    g.step(Step::Merge, told, |c, _| {
+    g.step(Step::Merge, on_step, |c, _| {
         c.heal();
         until(c, |c| are_in_views_of(c, &[all - 1]))
     });
@@ -129,12 +134,12 @@ impl Group {
     fn step(
         &mut self,
         step: Step,
-        told: &mut dyn FnMut(&Measured),
+        on_step: &mut dyn FnMut(&Measured),
         run: impl FnOnce(&mut Cluster, &[String]) -> bool,
     ) {
         let (began, real) = (self.cluster.now(), Instant::now());
-        let number = |c: &Cluster| c.views().flatten().map(|v| v.id.id).max().unwrap_or(0);
-        let before = number(&self.cluster);
+        let highest_view_id = |c: &Cluster| c.views().flatten().map(|v| v.id.id).max().unwrap_or(0);
+        let before = highest_view_id(&self.cluster);
         self.cluster.count_traffic();
         let done = run(&mut self.cluster, &self.names);
         let took = self.cluster.now().since(began);
@@ -143,15 +148,16 @@ impl Group {
             members: self.names.len(),
             took: done.then_some(took),
             traffic: self.cluster.count_traffic(),
-            views: number(&self.cluster) - before,
+            views: highest_view_id(&self.cluster) - before,
             real: real.elapsed(),
         };
-        told(&m);
+        on_step(&m);
         self.measured.push(m);
     }
 }
 
-/// Whether everybody who runs is in a view of one of these sizes, each size in one view.
+/// Returns whether every running member is in a view of one of these sizes, with one view per entry
+/// of `sizes`.
 fn are_in_views_of(c: &Cluster, sizes: &[usize]) -> bool {
     let mut ids: Vec<Option<rgroups_core::ViewId>> = vec![None; sizes.len()];
     c.views().all(|v| {

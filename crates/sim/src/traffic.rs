@@ -1,17 +1,19 @@
-//! What leaves the nodes of a cluster: messages and bytes by kind. A multicast datagram counts once,
-//! however many receive it: that is what its sender spends.
+//! Counts the messages and bytes that nodes send, by kind.
+//!
+//! A multicast datagram counts once regardless of the number of receivers, which reflects the cost
+//! to its sender.
 
 use crate::census::label;
 use bytes::Bytes;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
 
-/// Messages and their bytes.
+/// A message count and a byte count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
-    /// Messages.
+    /// Number of messages.
     pub messages: u64,
-    /// Bytes of their packets; a packet belongs to its messages in equal parts.
+    /// Packet bytes. A packet's size is divided equally among its messages.
     pub bytes: u64,
 }
 
@@ -22,14 +24,14 @@ impl Amount {
     }
 }
 
-/// What has left.
+/// Sent traffic by message kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     kinds: BTreeMap<String, Amount>,
 }
 
 impl Traffic {
-    /// A packet leaves.
+    /// Counts a sent packet.
     pub(crate) fn packet(&mut self, packet: &Bytes) {
         let length = packet.len() as u64;
         let Ok(frame) = Frame::decode(packet.clone()) else { return };
@@ -40,12 +42,12 @@ impl Traffic {
         }
     }
 
-    /// Of each kind, as `GMS VIEW`.
+    /// Returns the amount for each label, such as `GMS VIEW`.
     pub fn kinds(&self) -> impl Iterator<Item = (&str, Amount)> {
         self.kinds.iter().map(|(kind, a)| (kind.as_str(), *a))
     }
 
-    /// Everything together.
+    /// Returns the sum over all kinds.
     #[must_use]
     pub fn total(&self) -> Amount {
         let mut total = Amount::default();

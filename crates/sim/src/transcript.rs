@@ -1,14 +1,16 @@
-//! A run as text, one line a fact, and its hash: equal seeds must give equal hashes.
+//! Renders a run as text, one line per fact, and hashes it. Equal seeds must produce equal hashes.
 
-use crate::cluster::{StateEnded, number, use_number};
-use crate::history::{Asked, CallEnd, EventKind, Fact, History, MessageId, Phase, UseEnd};
+use crate::cluster::{StateEnded, object_op_index, rpc_index};
+use crate::history::{
+    CallEnd, EventKind, Fact, History, MessageId, ObjectRequest, ObjectResult, Phase,
+};
 use rgroups_core::services::rpc::MemberResponse;
 use rgroups_core::stack::app::SyncEnd;
 use rgroups_core::types::send::SendRefusal;
 use rgroups_core::{OpResult, Pool, Trace, Uuid, View, ViewId};
 use std::fmt::Write;
 
-/// The running hash of a transcript, and its lines if they are kept.
+/// The running hash of a transcript, and optionally its lines.
 #[derive(Debug)]
 pub struct Transcript {
     hash: u64,
@@ -17,7 +19,7 @@ pub struct Transcript {
 }
 
 impl Transcript {
-    /// An empty transcript that keeps its lines, or only their hash.
+    /// Creates an empty transcript. Unless `keep_lines` is set, only the hash is kept.
     #[must_use]
     pub fn new(keep_lines: bool) -> Self {
         Self { hash: FNV_OFFSET, line: String::new(), lines: keep_lines.then(Vec::new) }
@@ -36,13 +38,13 @@ impl Transcript {
         }
     }
 
-    /// The hash of all lines so far (FNV-1a, 64 bits).
+    /// Returns the 64-bit FNV-1a hash of all lines so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// The lines, if they are kept.
+    /// Returns the lines, or an empty slice if they are not kept.
     #[must_use]
     pub fn lines(&self) -> &[String] {
         self.lines.as_deref().unwrap_or_default()
@@ -52,36 +54,36 @@ impl Transcript {
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// Writes `time  node: what`.
+/// Writes `time node: event`.
 fn write_fact(w: &mut String, fact: &Fact, h: &History) -> std::fmt::Result {
     write!(w, "{} ", fact.at)?;
-    match fact.life {
-        Some(life) => write!(w, "{}: ", h.name(life))?,
+    match fact.incarnation {
+        Some(incarnation) => write!(w, "{}: ", h.name(incarnation))?,
         None => write!(w, "-: ")?,
     }
-    write_what(w, &fact.what, h)
+    write_event(w, &fact.event, h)
 }
 
-/// The text of a fact without time and node.
+/// Returns the text of an event, without time and node.
 #[must_use]
-pub fn describe(what: &EventKind, h: &History) -> String {
+pub fn describe(event: &EventKind, h: &History) -> String {
     let mut line = String::new();
-    let wrote = write_what(&mut line, what, h);
+    let wrote = write_event(&mut line, event, h);
     assert!(wrote.is_ok(), "writing to a string cannot fail");
     line
 }
 
-fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result {
-    match what {
+fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Result {
+    match event {
         EventKind::Started => write!(w, "starts"),
         EventKind::Died { power_off: false } => write!(w, "killed"),
         EventKind::Died { power_off: true } => write!(w, "power off"),
         EventKind::Undelivered(by) => {
-            write!(w, "gives up messages, blocked on {} members", by.len())
+            write!(w, "abandons messages, blocked on {} members", by.len())
         }
-        EventKind::LeaveAsked => write!(w, "leaves"),
+        EventKind::LeaveRequested => write!(w, "leaves"),
         EventKind::Left { confirmed: true } => write!(w, "left"),
-        EventKind::Left { confirmed: false } => write!(w, "left without an answer"),
+        EventKind::Left { confirmed: false } => write!(w, "left without confirmation"),
         EventKind::Frozen(true) => write!(w, "frozen"),
         EventKind::Frozen(false) => write!(w, "resumed"),
         EventKind::Slowed(by) => write!(w, "slowed by {by:?}"),
@@ -89,7 +91,7 @@ fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result
         EventKind::Consumes(Some(0)) => write!(w, "stops consuming"),
         EventKind::Consumes(Some(rate)) => write!(w, "consumes {rate} bytes/s"),
         EventKind::ConnectFailed(why) => write!(w, "could not join: {why}"),
-        EventKind::Rejoining(why) => write!(w, "joins anew: {why}"),
+        EventKind::Rejoining(why) => write!(w, "rejoins: {why}"),
         EventKind::View(v) => write!(w, "view {}", view(v, h)),
         EventKind::Sent(m) => write!(w, "sends {}", message(*m, h)),
         EventKind::Resolved(m, how) => write!(w, "#{} {}", m.0, result(how, h)),
@@ -105,35 +107,51 @@ fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result
             let kind = if *multicast { "" } else { " (unicast)" };
             write!(w, "delivers #{} of {}{kind}", m.0, h.name_of(*from))
         }
-        EventKind::Calls(op) => write!(w, "makes call {}", number(*op)),
-        EventKind::CallEnded(op, how) => write!(w, "call {}: {}", number(*op), call_end(how, h)),
-        EventKind::CarriedOut(op, by) => {
-            write!(w, "carries out call {} of {}", number(*op), h.name_of(*by))
+        EventKind::RpcStarted(op) => write!(w, "starts RPC {}", rpc_index(*op)),
+        EventKind::RpcEnded(op, how) => write!(w, "RPC {}: {}", rpc_index(*op), call_end(how, h)),
+        EventKind::RpcExecuted(op, by) => {
+            write!(w, "executes RPC {} from {}", rpc_index(*op), h.name_of(*by))
         }
-        EventKind::AnswersCall(op, by, given) => {
-            write!(w, "answers call {} of {}: {given:?}", number(*op), h.name_of(*by))
+        EventKind::RpcResponded(op, by, given) => {
+            write!(w, "responds to RPC {} from {}: {given:?}", rpc_index(*op), h.name_of(*by))
         }
-        EventKind::Uses(u) => {
-            write!(w, "use {} of {} within {:?}: ", use_number(u.op), u.object, u.within)?;
-            match u.asked {
-                Asked::Counter(action) => write!(w, "{action:?}"),
-                Asked::Lock { hold } => write!(w, "lock for {hold:?}"),
+        EventKind::ObjectOpStarted(u) => {
+            write!(
+                w,
+                "operation {} on {} within {:?}: ",
+                object_op_index(u.op),
+                u.object,
+                u.within
+            )?;
+            match u.request {
+                ObjectRequest::Counter(action) => write!(w, "{action:?}"),
+                ObjectRequest::Lock { hold } => write!(w, "lock for {hold:?}"),
             }
         }
-        EventKind::Used(op, how) => write!(w, "use {}: {}", use_number(*op), use_end(how)),
-        EventKind::FetchesState(_, within) => write!(w, "asks for a state, within {within:?}"),
-        EventKind::StateTaken(known) => write!(w, "takes a state with {} messages", known.len()),
+        EventKind::ObjectOpEnded(op, how) => {
+            write!(w, "operation {}: {}", object_op_index(*op), object_result(how))
+        }
+        EventKind::FetchesState(_, within) => write!(w, "requests state within {within:?}"),
+        EventKind::StateTaken(known) => write!(w, "installs a state with {} messages", known.len()),
         EventKind::Map(fact) => write!(w, "map: {fact:?}"),
         EventKind::NotUniform => write!(w, "the rest of this view is not uniform"),
-        EventKind::GivesBack(op) => write!(w, "gives back {}", use_number(*op)),
-        EventKind::LockLost(op, why) => write!(w, "has lost {}: {why:?}", use_number(*op)),
-        EventKind::StateRequested(by) => write!(w, "is asked for its state by {}", h.name_of(*by)),
-        EventKind::StateFetched(_, StateEnded::Given(from, n)) => {
-            write!(w, "has the state of {} with {n} messages", h.name_of(*from))
+        EventKind::LockReleased(op) => {
+            write!(w, "releases the lock of operation {}", object_op_index(*op))
         }
-        EventKind::StateFetched(_, StateEnded::Nobody) => write!(w, "begins without a state"),
+        EventKind::LockLost(op, why) => {
+            write!(w, "loses the lock of operation {}: {why:?}", object_op_index(*op))
+        }
+        EventKind::StateRequested(by) => {
+            write!(w, "receives a state request from {}", h.name_of(*by))
+        }
+        EventKind::StateFetched(_, StateEnded::Received(from, n)) => {
+            write!(w, "receives the state of {} with {n} messages", h.name_of(*from))
+        }
+        EventKind::StateFetched(_, StateEnded::NoOtherMember) => {
+            write!(w, "starts without a state")
+        }
         EventKind::StateFetched(_, StateEnded::Failed(f)) => {
-            write!(w, "has no state: {:?}", f.end)?;
+            write!(w, "state transfer failed: {:?}", f.end)?;
             for t in &f.tried {
                 write!(w, ", {}: {:?}", h.name_of(t.provider), t.outcome)?;
             }
@@ -143,7 +161,7 @@ fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result
             write!(w, "garbled delivery of {}: {why}", h.name_of(*from))
         }
         EventKind::Trace(t) => write_trace(w, t, h),
-        EventKind::Network(what) => write!(w, "{what}"),
+        EventKind::Network(text) => write!(w, "{text}"),
         EventKind::Split(cut) => write!(w, "{}", if cut.is_empty() { "whole" } else { "split" }),
         EventKind::Credits(pool, list) => {
             write!(w, "{} credits", pool_name(*pool))?;
@@ -166,19 +184,21 @@ fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result
         }
         EventKind::TokensOutstanding(n) => write!(w, "{n} sends unresolved"),
         EventKind::OversizedPacket(n) => write!(w, "packet of {n} bytes"),
-        EventKind::SentAgain(m) => write!(w, "sends #{} again, which is unreliable", m.0),
-        EventKind::Taken(m) => write!(w, "takes #{}", m.0),
-        EventKind::Assembling(n) => write!(w, "{n} bytes not complete"),
+        EventKind::UnreliableRepeated(m) => write!(w, "retransmits unreliable #{}", m.0),
+        EventKind::Taken(m) => write!(w, "consumes #{}", m.0),
+        EventKind::Assembling(n) => write!(w, "{n} bytes in reassembly"),
         EventKind::Handles { connections, timer: false } => write!(w, "{connections} connections"),
         EventKind::Handles { connections, timer: true } => {
             write!(w, "{connections} connections, a timer")
         }
-        EventKind::ToldOfSuspect(m) => write!(w, "is told that {} is suspected", h.name_of(*m)),
+        EventKind::SuspectNotified(m) => {
+            write!(w, "is notified that {} is suspected", h.name_of(*m))
+        }
         EventKind::StateUnread { bytes, .. } => write!(w, "{bytes} bytes of a state unread"),
         EventKind::ConnectedTo(peers) => write!(w, "{} connections to members", peers.len()),
-        EventKind::Knows(peers) => write!(w, "knows {}", names(peers, h)),
+        EventKind::KnownPeers(peers) => write!(w, "knows {}", names(peers, h)),
         EventKind::RequestsPending(n) => write!(w, "{n} requests pending"),
-        EventKind::Unserved(n) => write!(w, "{n} numbers were asked of it in vain"),
+        EventKind::SeqnosNotFound(n) => write!(w, "{n} requested seqnos not found"),
         EventKind::Livelock => write!(w, "livelock"),
         EventKind::Panicked(why) => write!(w, "panicked: {why}"),
         EventKind::Phase(p) => write!(w, "== {}", phase_name(*p)),
@@ -195,12 +215,14 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         Trace::Multicast { seqno } => write!(w, "multicast {seqno}"),
         Trace::Unicast { to, seqno } => write!(w, "unicast {seqno} to {}", n(to)),
         Trace::XmitRequested { from, of, count, range: (first, last), .. } => {
-            write!(w, "asks {} for {count} of {} in {first}-{last}", n(from), n(of))
+            write!(w, "asks {} for {count} seqnos of {} in {first}-{last}", n(from), n(of))
         }
         Trace::Retransmitted { to: Some(to), of, seqno } => {
-            write!(w, "resends {} of {} to {}", seqno, n(of), n(to))
+            write!(w, "retransmits {} of {} to {}", seqno, n(of), n(to))
         }
-        Trace::Retransmitted { to: None, of, seqno } => write!(w, "resends {seqno} of {}", n(of)),
+        Trace::Retransmitted { to: None, of, seqno } => {
+            write!(w, "retransmits {seqno} of {}", n(of))
+        }
         Trace::Purged { of, upto } => write!(w, "purges {} up to {upto}", n(of)),
         Trace::TailRepair { view, step } => write!(w, "{} is {step}", view_id(view, h)),
         Trace::TailPosition { of, delivered, ahead, .. } => {
@@ -220,8 +242,8 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
             write!(w, "{} accused by {}: {why}", n(member), n(by))
         }
         Trace::Suspected { member, .. } => write!(w, "suspects {}", n(member)),
-        Trace::Vouched { member, by } => write!(w, "{} has answered {}", n(member), n(by)),
-        Trace::Stalled { time } => write!(w, "stood still for {time:?}"),
+        Trace::Vouched { member, by } => write!(w, "{} replied to {}", n(member), n(by)),
+        Trace::Stalled { time } => write!(w, "was paused for {time:?}"),
         Trace::Unsuspected { member } => write!(w, "no longer suspects {}", n(member)),
         Trace::Membership { state } => write!(w, "is {state}"),
         Trace::JoinAttempt { coordinator, attempt } => {
@@ -237,19 +259,19 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
             write!(w, "asks {} for {bytes} credit ({})", n(of), pool_name(*pool))
         }
         Trace::Blocked { pool, by } => {
-            write!(w, "line waits for {} ({})", names(by, h), pool_name(*pool))
+            write!(w, "send queue waits for {} ({})", names(by, h), pool_name(*pool))
         }
-        Trace::Unblocked { pool } => write!(w, "line goes on ({})", pool_name(*pool)),
+        Trace::Unblocked { pool } => write!(w, "send queue resumes ({})", pool_name(*pool)),
         Trace::RsvpAcked { by, id } => write!(w, "rsvp {id} acknowledged by {}", n(by)),
         Trace::Merge { step } => write!(w, "merge {step}"),
         Trace::Dropped { why, from: Some(from) } => write!(w, "drops ({why:?}) of {}", n(from)),
         Trace::Dropped { why, from: None } => write!(w, "drops ({why:?})"),
-        // Facts that were added to the core after this was written read well enough like this.
+        // Trace events without a dedicated format use `Debug`.
         other => write!(w, "{other:?}"),
     }
 }
 
-/// A view with names: `[A|2] (3) [A, B, C]`.
+/// Formats a view with member names: `[A|2] (3) [A, B, C]`.
 #[must_use]
 pub fn view(v: &View, h: &History) -> String {
     let members: Vec<String> = v.members.iter().map(|m| h.name_of(*m)).collect();
@@ -261,7 +283,7 @@ fn view_id(v: &ViewId, h: &History) -> String {
     format!("[{}|{}]", h.name_of(v.creator), v.id)
 }
 
-/// Names, separated by commas.
+/// Formats member names as a comma-separated list.
 #[must_use]
 pub fn names(list: &[Uuid], h: &History) -> String {
     let names: Vec<String> = list.iter().map(|m| h.name_of(*m)).collect();
@@ -283,12 +305,12 @@ fn call_end(end: &CallEnd, h: &History) -> String {
     }
 }
 
-fn use_end(end: &UseEnd) -> String {
+fn object_result(end: &ObjectResult) -> String {
     match end {
-        UseEnd::Counted(Ok(value)) => format!("{value}"),
-        UseEnd::Locked(Ok(token)) => format!("acquired with fencing token {token:#x}"),
-        UseEnd::Counted(Err(why)) => format!("failed: {why:?}"),
-        UseEnd::Locked(Err(why)) => format!("not acquired: {why:?}"),
+        ObjectResult::Counted(Ok(value)) => format!("{value}"),
+        ObjectResult::Locked(Ok(token)) => format!("acquired with fencing token {token:#x}"),
+        ObjectResult::Counted(Err(why)) => format!("failed: {why:?}"),
+        ObjectResult::Locked(Err(why)) => format!("not acquired: {why:?}"),
     }
 }
 
@@ -314,7 +336,7 @@ fn result(how: &OpResult, h: &History) -> String {
         OpResult::Service(value) => format!("{value:?}"),
         OpResult::Refused(why) => match why {
             SendRefusal::Closed => "refused: closed".into(),
-            SendRefusal::NotMember(m) => format!("refused: {} is no member", h.name_of(*m)),
+            SendRefusal::NotMember(m) => format!("refused: {} is not a member", h.name_of(*m)),
             SendRefusal::TooLarge { size, limit } => format!("refused: {size} above {limit}"),
             SendRefusal::WouldBlock { by } => format!("refused: blocked by {}", names(by, h)),
             SendRefusal::NotSent { by } => format!("not sent in time: {}", names(by, h)),
@@ -355,18 +377,22 @@ mod tests {
 
     fn history() -> History {
         let mut h = History::default();
-        h.add_life(Host(0), "A".into(), Uuid::new(1, 1));
-        h.add_life(Host(1), "B".into(), Uuid::new(2, 2));
+        h.add_incarnation(Host(0), "A".into(), Uuid::new(1, 1));
+        h.add_incarnation(Host(1), "B".into(), Uuid::new(2, 2));
         h
     }
 
     fn installed(members: &[Uuid]) -> Fact {
         let v = View::new(2, members[0], members);
-        Fact { at: Time(1_500_000), life: Some(Incarnation(0)), what: EventKind::View(Arc::new(v)) }
+        Fact {
+            at: Time(1_500_000),
+            incarnation: Some(Incarnation(0)),
+            event: EventKind::View(Arc::new(v)),
+        }
     }
 
     #[test]
-    fn a_view_is_written_with_names() {
+    fn view_is_formatted_with_names() {
         let h = history();
         let mut t = Transcript::new(true);
         t.add(&installed(&[h.id(Incarnation(0)), h.id(Incarnation(1))]), &h);
@@ -374,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_tells_transcripts_apart_and_needs_no_lines() {
+    fn hash_depends_on_content_not_on_keep_lines() {
         let h = history();
         let hash = |members: &[Uuid], keep| {
             let mut t = Transcript::new(keep);

@@ -1,163 +1,166 @@
-//! The swarm is worth something if it notices protocols that are wrong: each deliberate fault must
-//! be caught within 500 seeds, most are within ten. A difference to a view that a member does not
-//! have needs a member that missed a view, which reliable multicast does not let happen: it is the
-//! one that was excluded and still hears those who excluded it.
+//! Mutation tests for the swarm and its oracles. Each deliberate protocol fault must be detected
+//! within 500 seeds; most are detected within ten.
+//!
+//! `DeltaOnWrongBase` needs a member that missed a view, which reliable multicast normally
+//! prevents. It shows only at a member that was excluded and still receives from the members that
+//! excluded it.
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::{Profile, Task};
 
-/// Seeds that a mutant may survive.
+/// Number of seeds within which a mutant must be detected.
 const SEEDS: u64 = 500;
 
 fn caught(mutant: Mutant, profile: Profile) -> bool {
     caught_in(mutant, Task::new(profile, 5))
 }
 
-fn caught_in(mutant: Mutant, sound: Task) -> bool {
-    let task = Task { mutant: Some(mutant.name().into()), ..sound.clone() };
+fn caught_in(mutant: Mutant, baseline: Task) -> bool {
+    let task = Task { mutant: Some(mutant.name().into()), ..baseline.clone() };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let summary = swarm::run(1..1 + SEEDS, &[task], threads, &|o| o.violations.is_empty());
     for o in &summary.failures {
         println!("{}: seed {}: {}", mutant.name(), o.seed, o.violations[0]);
     }
-    // A seed that fails anyway has noticed nothing.
-    summary.failures.iter().any(|o| swarm::run_seed(o.seed, &sound).violations.is_empty())
+    // A seed that also fails without the mutant does not count as a detection.
+    summary.failures.iter().any(|o| swarm::run_seed(o.seed, &baseline).violations.is_empty())
 }
 
 #[test]
-fn credits_that_are_granted_twice_are_noticed() {
+fn double_credit_grant_is_detected() {
     assert!(caught(Mutant::CreditsGrantedTwice, Profile::Lossy));
 }
 
 #[test]
-fn a_window_that_is_purged_too_early_is_noticed() {
+fn premature_purge_is_detected() {
     assert!(caught(Mutant::WindowPurgedTooEarly, Profile::Lossy));
 }
 
 #[test]
-fn a_view_that_is_skipped_is_noticed() {
+fn skipped_view_is_detected() {
     assert!(caught(Mutant::ViewSkipped, Profile::Mixed));
 }
 
 #[test]
-fn a_difference_that_is_applied_to_the_wrong_view_is_noticed() {
+fn delta_view_on_wrong_base_is_detected() {
     assert!(caught(Mutant::DeltaOnWrongBase, Profile::OneWay));
 }
 
 #[test]
-fn a_merge_of_members_that_did_not_answer_is_noticed() {
+fn merge_of_unresponsive_members_is_detected() {
     assert!(caught(Mutant::SilentMergedIn, Profile::Mixed));
 }
 
 #[test]
-fn a_merge_digest_that_skips_messages_is_noticed() {
+fn too_high_merge_digest_is_detected() {
     assert!(caught(Mutant::MergeDigestTooHigh, Profile::Partition));
 }
 
 #[test]
-fn a_merge_digest_that_goes_back_is_noticed() {
+fn too_low_merge_digest_is_detected() {
     assert!(caught(Mutant::MergeDigestTooLow, Profile::Partition));
 }
 
 #[test]
-fn a_suspicion_that_is_not_withdrawn_is_noticed() {
+fn stale_suspicion_is_detected() {
     assert!(caught(Mutant::SuspicionKept, Profile::Slow));
 }
 
 #[test]
-fn an_exclusion_without_verification_is_noticed() {
+fn unverified_exclusion_is_detected() {
     assert!(caught(Mutant::SuspicionUnverified, Profile::Slow));
 }
 
 #[test]
-fn a_minority_that_calls_itself_primary_is_noticed() {
+fn primary_minority_is_detected() {
     let task = Task { primary: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::MinorityIsPrimary, task));
 }
 
 #[test]
-fn a_grant_before_all_have_said_what_they_hold_is_noticed() {
+fn lock_grant_before_all_claims_is_detected() {
     let task = Task { locks: true, ..Task::new(Profile::Churn, 5) };
     assert!(caught_in(Mutant::ClaimsNotAwaited, task));
 }
 
 #[test]
-fn a_lock_that_is_not_lost_with_the_lease_is_noticed() {
+fn lock_outliving_lease_is_detected() {
     let task = Task { locks: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::LockOutlivesLease, task));
 }
 
 #[test]
-fn an_answer_before_the_backups_know_is_noticed() {
+fn counter_reply_before_backup_is_detected() {
     let task = Task { counters: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::AnsweredBeforeBackup, task));
 }
 
 #[test]
-fn a_request_that_is_carried_out_twice_is_noticed() {
+fn counter_request_applied_twice_is_detected() {
     let task = Task { counters: true, ..Task::new(Profile::Slow, 5) };
     assert!(caught_in(Mutant::RequestsForgotten, task));
 }
 
 #[test]
-fn what_is_delivered_while_a_synchronous_view_waits_is_noticed() {
-    // One seed in 500 of each: it takes a view that waits long enough.
+fn delivery_during_pending_view_is_detected() {
+    // About one seed in 500 of each profile detects it, because a view must stay pending for long
+    // enough.
     let in_one_of =
         |p| caught_in(Mutant::NotHeldBackForView, Task { vsync: true, ..Task::new(p, 5) });
     assert!([Profile::Mixed, Profile::Lan].into_iter().any(in_one_of));
 }
 
 #[test]
-fn a_fragmented_message_that_a_merge_tears_apart_is_noticed() {
+fn fragments_lost_in_merge_are_detected() {
     let task = Task { vsync: true, payloads: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::FragmentsNotRepeated, task));
 }
 
 #[test]
-fn a_decision_without_asking_the_survivors_is_noticed() {
+fn decision_without_survivor_reports_is_detected() {
     let task = Task { vsync: true, ..Task::new(Profile::Lossy, 5) };
     assert!(caught_in(Mutant::SurvivorsNotAsked, task));
 }
 
 #[test]
-fn a_call_that_waits_for_members_that_a_merge_brought_back_is_noticed() {
+fn rpc_awaiting_merged_members_is_detected() {
     let task = Task { calls: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::MergedTargetsAwaited, task));
 }
 
 #[test]
-fn a_call_that_an_error_ends_early_is_noticed() {
+fn rpc_ended_early_by_error_is_detected() {
     let task = Task { calls: true, ..Task::new(Profile::Lossy, 5) };
     assert!(caught_in(Mutant::ErrorCountsAsValue, task));
 }
 
 #[test]
-fn a_call_that_is_carried_out_by_who_was_not_called_is_noticed() {
+fn rpc_executed_by_non_target_is_detected() {
     let task = Task { calls: true, ..Task::new(Profile::Churn, 5) };
     assert!(caught_in(Mutant::SubsetIsMulticast, task));
 }
 
 #[test]
-fn what_a_dead_sequencer_took_along_is_noticed() {
+fn forward_lost_with_sequencer_is_detected() {
     let task = Task { order: true, ..Task::new(Profile::Churn, 5) };
     assert!(caught_in(Mutant::ForwardedOnce, task));
 }
 
 #[test]
-fn an_acknowledgement_that_covers_only_one_path_is_noticed() {
+fn acknowledgement_covering_one_path_is_detected() {
     let task = Task { order: true, sends: true, ..Task::new(Profile::Lossy, 5) };
     assert!(caught_in(Mutant::AckCoversOnePath, task));
 }
 
 #[test]
-fn a_last_multicast_that_is_not_confirmed_is_noticed() {
+fn unconfirmed_last_multicast_is_detected() {
     assert!(caught(Mutant::TailNotConfirmed, Profile::Burst));
 }
 
 #[test]
-fn as_many_orders_as_members_are_noticed() {
+fn divergent_total_order_is_detected() {
     let task = Task { order: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::EverybodyOrders, task));
 }

@@ -260,6 +260,7 @@ layouts! {
         UNICAST_FIELDS[4],
     ],
     INFO: [field("entries", List(&[Str, Str]))],
+    CUSTOM: [field("body", Counted)],
 }
 
 /// Returns the layout of the header class with this magic id.

@@ -32,7 +32,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
         claims.check_earlier(Rule::Coverage, caller, true, &multicasts, report);
         claims.check_earlier(Rule::Coverage, caller, false, &unicasts, report);
         for author in &history.members {
-            // A flush covers the members that answered it without being separated from its caller.
+            // A flush covers the members that acknowledged it without being separated from its
+            // caller.
             let covering = flushes.iter().filter(|(flush, outcome)| {
                 outcome.acknowledged.contains(&author.id)
                     && together_until(caller, author, flush.view) > flush.end

@@ -140,8 +140,8 @@ impl<'a> Pair<'a> {
             Notice::NotSynchronous => is_ordered(history, send),
             Notice::Rejoining => true,
         });
-        // Limit: "No tail repair with NAKACK4". A survivor that lags behind the sequencer is told
-        // after the view.
+        // Limit: "No tail repair with NAKACK4". A survivor that lags behind the sequencer is
+        // notified after the view.
         let mut later = b.views[at_b + 2..].iter().flat_map(|v| &v.notices).chain(&b.notices);
         let discarded = is_ordered(history, send)
             && later.any(|n| matches!(n, Notice::FlushIncomplete(of) if *of == [sender.id]));

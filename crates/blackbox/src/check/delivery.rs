@@ -127,7 +127,7 @@ pub(super) fn check_losses(
         }
     }
 
-    // Empty messages cannot be told apart, so they are counted.
+    // Empty messages are indistinguishable, so they are counted.
     let sends = sender.calls.values().filter_map(LoggedCall::send);
     let sent = sends.filter(|send| send.size == 0 && send.is_addressed_to(receiver.id)).count();
     let delivered =

@@ -338,7 +338,7 @@ fn ordered_multicasts_have_one_order_even_across_views() {
 }
 
 #[test]
-fn members_deliver_the_same_between_two_views_unless_told_otherwise() {
+fn view_synchrony_holds_unless_an_event_exempts_it() {
     for event in [false, true] {
         let mut s = Script::new(Stack::Tcp, Ordering::ViewSynchrony);
         let m = s.send(A);
@@ -382,7 +382,7 @@ fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
 }
 
 #[test]
-fn survivors_agree_on_the_tail_unless_told_otherwise() {
+fn tail_agreement_holds_unless_an_event_exempts_it() {
     for (stack, event, bad) in
         [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
     {

@@ -1,4 +1,4 @@
-//! The arguments of `bench`.
+//! Arguments of `bench`.
 
 use super::{StackArgs, Transport, duration};
 use clap::{Args, Subcommand, ValueEnum};
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 impl BenchAction {
-    /// The processes that it starts.
+    /// Returns the options of the worker processes, if this benchmark has them.
     pub(super) fn team(&mut self) -> Option<&mut TeamArgs> {
         match self {
             BenchAction::Mcast(a) | BenchAction::Udp(a) | BenchAction::Tcp(a) => Some(&mut a.team),
@@ -31,103 +31,104 @@ pub(crate) struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchAction {
-    /// Members in processes of their own multicast as fast as flow control admits.
+    /// Measure multicast throughput, with one process per member sending as fast as flow control
+    /// allows.
     ///
-    /// A round ends when every member has received everything of every sender; order and
-    /// completeness are checked.
+    /// A round ends when every member has received all messages from all senders. Order and
+    /// completeness are verified.
     ///
     /// Example: rgroups bench mcast --nodes 4 --size 1k --time 5s --floor
     Mcast(McastArgs),
-    /// The floor over UDP: bare sockets multicast the same load, without any protocol.
+    /// Measure the UDP baseline: bare sockets multicast the load of `mcast`, without any protocol.
     ///
     /// Example: rgroups bench udp --nodes 4 --size 1k --time 5s
     Udp(McastArgs),
-    /// The floor over TCP: bare sockets send the same load to each other, without any protocol.
+    /// Measure the TCP baseline: bare sockets exchange the load of `mcast`, without any protocol.
     ///
     /// Example: rgroups bench tcp --nodes 4 --size 1k --time 5s
     Tcp(McastArgs),
-    /// All loads with a target, one after the other: what is asked, what bare sockets do, and what was
-    /// reached, as a table.
+    /// Run every workload that has a performance target, and tabulate the targets, the results and
+    /// the bare-socket baselines.
     ///
     /// Example: rgroups bench table --rounds 5 --peer java
     Table(TableArgs),
-    /// Loads that must not collapse: floods of small messages, a slow receiver, loss, and groups larger
-    /// than the machine, as a table.
+    /// Run the overload workloads and tabulate the results: floods of small messages, a slow
+    /// receiver, message loss, and more members than the machine can run in parallel.
     ///
     /// Example: rgroups bench overload
     Overload(TableArgs),
-    /// How long a message to one member and its answer take.
+    /// Measure the round-trip time of a unicast message.
     ///
-    /// One member sends, waits for the answer, and sends again.
+    /// One member sends a message and waits for the reply before it sends the next.
     ///
     /// Example: rgroups bench rtt --size 64 --transport tcp
     Rtt(CallArgs),
-    /// How long a synchronous multicast takes: until all members have acknowledged it.
+    /// Measure the time until all members have acknowledged a synchronous multicast.
     ///
     /// Example: rgroups bench rsvp --nodes 4 --level deliver
     Rsvp {
         #[command(flatten)]
         calls: CallArgs,
-        /// When a member acknowledges.
+        /// Point at which a member acknowledges the message.
         #[arg(long, value_enum, default_value_t = Level::Deliver)]
         level: Level,
-        /// The order in which the multicasts are received.
+        /// Delivery order of the multicasts.
         #[arg(long, value_enum, default_value_t)]
         order: MulticastOrder,
     },
-    /// Members call methods of each other: a mix of reads and writes, as in UPerf of JGroups.
+    /// Measure RPC performance with a mix of reads and writes, like JGroups' UPerf.
     ///
-    /// Every caller makes its next call when the one before it has ended. A read calls one member, all
-    /// in turn; a write calls the members that follow the caller in the view.
+    /// Each caller has one RPC in flight at a time. A read goes to one member, chosen round-robin;
+    /// a write goes to the members that follow the caller in the view.
     ///
     /// Example: rgroups bench rpc --nodes 4 --callers 100 --reads 80
     Rpc(RpcArgs),
-    /// How long a member takes to join, and the others to have it in their view.
+    /// Measure the time to join, and the time until all members have installed the new view.
     ///
-    /// In every round the youngest member is killed, and another one joins.
+    /// In each round, the youngest member is killed and a new one joins.
     ///
     /// Example: rgroups bench join --nodes 4 --transport tcp
     Join(ChangeArgs),
-    /// From `kill -9` of a member to the view without it, at every other member.
+    /// Measure the time from `kill -9` of a member until the others install a view without it.
     ///
-    /// In every round a member is killed, and another one joins.
+    /// In each round, a member is killed and a new one joins.
     ///
     /// Example: rgroups bench crash --nodes 4 --oldest
     Crash(ChangeArgs),
-    /// Many members in this one process: how long they take to form a group, and what they cost at rest.
+    /// Measure the time for many in-process members to form a group, and their idle resource use.
     ///
     /// Example: rgroups bench idle --nodes 128
     Idle(IdleArgs),
-    /// Two results side by side; exit code 6: the second is worse by more than the tolerance.
+    /// Compare two results. Exit code 6: the second is worse by more than the tolerance.
     ///
     /// Example: rgroups bench compare before.json after.json
     Compare {
-        /// A result written with --json.
+        /// Reference result, written with --json.
         before: PathBuf,
-        /// Another one of the same load.
+        /// Result of the same workload to compare with it.
         after: PathBuf,
-        /// By how much it may be worse, in percent.
+        /// Allowed regression, in percent.
         #[arg(long, default_value_t = 5.0, value_name = "PERCENT")]
         tolerance: f64,
     },
 }
 
-/// The processes of a measurement.
+/// Options for the worker processes of a benchmark.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TeamArgs {
-    /// How many members.
+    /// Number of members.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(2..=64))]
     pub(crate) nodes: u8,
-    /// The transport.
+    /// Transport preset.
     #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
     pub(crate) transport: Transport,
-    /// Give up when there is no progress for this time.
+    /// Fail if there is no progress for this long.
     #[arg(long, value_parser = duration, default_value = "20s", value_name = "TIME")]
     pub(crate) timeout: Duration,
-    /// Every member loses this share of the messages that it receives, at random (0 to 0.5).
-    #[arg(long, value_parser = share, default_value = "0", value_name = "SHARE")]
+    /// Fraction of incoming messages that each member drops at random (0 to 0.5).
+    #[arg(long, value_parser = fraction, default_value = "0", value_name = "SHARE")]
     pub(crate) loss: f64,
-    /// The order of multicasts, where it can be chosen.
+    /// Delivery order of multicasts, for the benchmarks that offer a choice.
     #[arg(skip)]
     pub(crate) order: MulticastOrder,
     /// Filled in from the global options.
@@ -135,20 +136,20 @@ pub(crate) struct TeamArgs {
     pub(crate) stack: StackArgs,
 }
 
-/// Orders of multicasts.
+/// The delivery order of multicasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum MulticastOrder {
-    /// Those of one sender in the order of sending.
+    /// Per-sender FIFO order.
     #[default]
     Fifo,
-    /// All in one order, the same at every member; it is checked.
+    /// Total order: the same at every member, which the benchmark verifies.
     Total,
-    /// The same, and each only when every member has it.
+    /// Uniform total order: a message is delivered only when every member has it.
     Uniform,
 }
 
 impl MulticastOrder {
-    /// Its name on the command line.
+    /// Returns the name used on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             MulticastOrder::Fifo => "fifo",
@@ -158,110 +159,110 @@ impl MulticastOrder {
     }
 }
 
-/// Calls: each begins when the one before it is answered.
+/// Options for the latency benchmarks, which make one call at a time.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CallArgs {
     #[command(flatten)]
     pub(crate) team: TeamArgs,
-    /// Bytes of a message, at least 16 (64, 1k, 60k; k is 1000).
+    /// Message size in bytes, at least 16 (64, 1k, 60k; k is 1000).
     #[arg(long, value_parser = size, default_value = "64", value_name = "BYTES")]
     pub(crate) size: usize,
-    /// How many calls a round has.
+    /// Number of calls per round.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(crate) count: u64,
-    /// How many rounds count.
+    /// Number of measured rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) rounds: u8,
-    /// So many calls before them do not count.
+    /// Number of warm-up calls before the first round.
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     pub(crate) warm_up: u64,
-    /// After every round the same calls over bare sockets.
+    /// Repeat each round over bare sockets, as a baseline.
     #[arg(long)]
     pub(crate) floor: bool,
-    /// The applications drive their members themselves, on one thread (`connect_pumped`).
+    /// Drive each member from its application's thread (`connect_pumped`).
     #[arg(long)]
     pub(crate) pumped: bool,
-    /// The same with members of this toolkit. `java` needs the class path of JGroups in
-    /// RGROUPS_JGROUPS_CP, and a JDK.
+    /// Run the same workload on another implementation. `java` requires a JDK and the JGroups class
+    /// path in RGROUPS_JGROUPS_CP.
     #[arg(long, value_enum, value_name = "PEER")]
-    pub(crate) peer: Option<Other>,
+    pub(crate) peer: Option<Implementation>,
 }
 
-/// Calls of methods.
+/// Options for the RPC benchmark.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RpcArgs {
     #[command(flatten)]
     pub(crate) team: TeamArgs,
-    /// How many of the members call; default: all.
+    /// Number of members that make calls (default: all).
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64), value_name = "N")]
     pub(crate) clients: Option<u8>,
-    /// Callers of a member, which call at the same time.
+    /// Number of concurrent callers per member.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) callers: u16,
-    /// The share of calls that read, in percent: one member is called, and its answer has the payload.
+    /// Percentage of calls that are reads. A read calls one member, which returns the payload.
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "PERCENT")]
     pub(crate) reads: u8,
-    /// How many members a write calls, with the payload; all answer.
+    /// Number of members to which a write sends the payload; all of them respond.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=63), value_name = "N")]
     pub(crate) copies: u8,
-    /// Bytes of the payload, at least 16 (64, 1k, 60k; k is 1000).
+    /// Payload size in bytes, at least 16 (64, 1k, 60k; k is 1000).
     #[arg(long, value_parser = size, default_value = "1k", value_name = "BYTES")]
     pub(crate) size: usize,
-    /// Calls need not be in the order of other messages.
+    /// Send calls out of band, unordered relative to other messages.
     #[arg(long)]
     pub(crate) oob: bool,
-    /// The same with members of this toolkit. `java` needs the class path of JGroups in
-    /// RGROUPS_JGROUPS_CP, and a JDK.
+    /// Run the same workload on another implementation. `java` requires a JDK and the JGroups class
+    /// path in RGROUPS_JGROUPS_CP.
     #[arg(long, value_enum, value_name = "PEER")]
-    pub(crate) peer: Option<Other>,
-    /// How long a round takes.
+    pub(crate) peer: Option<Implementation>,
+    /// Duration of a round.
     #[arg(long, value_parser = duration, default_value = "5s", value_name = "TIME")]
     pub(crate) time: Duration,
-    /// How many rounds count.
+    /// Number of measured rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) rounds: u8,
-    /// A round before them that does not count takes this long; 0 = none.
+    /// Duration of the warm-up round; 0 disables it.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) warm_up: Duration,
 }
 
-/// Members that come and go.
+/// Options for the membership change benchmarks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
     pub(crate) team: TeamArgs,
-    /// How many rounds.
+    /// Number of rounds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) rounds: u16,
-    /// The oldest member goes, which is the coordinator, and not the youngest.
+    /// Kill the oldest member (the coordinator) instead of the youngest.
     #[arg(long)]
     pub(crate) oldest: bool,
-    /// The same with members of this toolkit. `java` needs the class path of JGroups in
-    /// RGROUPS_JGROUPS_CP, and a JDK.
+    /// Run the same workload on another implementation. `java` requires a JDK and the JGroups class
+    /// path in RGROUPS_JGROUPS_CP.
     #[arg(long, value_enum, value_name = "PEER")]
-    pub(crate) peer: Option<Other>,
+    pub(crate) peer: Option<Implementation>,
 }
 
-/// Members that do nothing.
+/// Options for the idle benchmark.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct IdleArgs {
-    /// How many members.
+    /// Number of members.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=512))]
     pub(crate) nodes: u16,
-    /// How long they rest.
+    /// Duration of the idle period.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) time: Duration,
 }
 
-/// The levels of a synchronous send.
+/// The acknowledgement levels of a synchronous send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
-    /// The member has received it.
+    /// The member has received the message.
     Receive,
-    /// The member has it and everything before it.
+    /// The member has received the message and all earlier ones.
     Contiguous,
-    /// The application of the member has consumed it.
+    /// The member's application has consumed the message.
     Deliver,
 }
 
@@ -269,89 +270,89 @@ pub(crate) enum Level {
 pub(crate) struct McastArgs {
     #[command(flatten)]
     pub(crate) team: TeamArgs,
-    /// How many of them send; default: all.
+    /// Number of members that send (default: all).
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) senders: Option<u8>,
-    /// Bytes of a message, at least 16 (64, 1k, 60k; k is 1000).
+    /// Message size in bytes, at least 16 (64, 1k, 60k; k is 1000).
     #[arg(long, value_parser = size, default_value = "1k", value_name = "BYTES")]
     pub(crate) size: usize,
-    /// The order in which messages are received; `total` puts SEQUENCER into the stack, above MFC.
+    /// Delivery order; `total` inserts SEQUENCER into the stack, above MFC.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) order: MulticastOrder,
-    /// How long every sender sends.
+    /// Time for which each sender sends in a round.
     #[arg(long, value_parser = duration, default_value = "5s", value_name = "TIME")]
     pub(crate) time: Duration,
-    /// Every sender sends so many messages, however long that takes, instead of for a time.
+    /// Send N messages per sender instead of sending for `--time`.
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// How many rounds count.
+    /// Number of measured rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) rounds: u8,
-    /// A round before them that does not count takes this long; 0 = none.
+    /// Duration of the warm-up round; 0 disables it.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) warm_up: Duration,
-    /// After every round the same load over bare sockets, without any protocol: what the machine can do.
+    /// Repeat each round over bare sockets, without any protocol, as a baseline for this machine.
     #[arg(long)]
     pub(crate) floor: bool,
-    /// After every round the same load over warm members of this toolkit. `java` needs the class path of
-    /// JGroups in RGROUPS_JGROUPS_CP, and a JDK.
+    /// Repeat each round on another implementation, after warming it up. `java` requires a JDK and
+    /// the JGroups class path in RGROUPS_JGROUPS_CP.
     #[arg(long, value_enum, value_name = "PEER")]
-    pub(crate) peer: Option<Other>,
-    /// The last member pauses so long whenever it has taken what was there.
+    pub(crate) peer: Option<Implementation>,
+    /// Make the last member a slow receiver that sleeps this long after each batch.
     #[arg(long, value_parser = duration, default_value = "0s", value_name = "TIME")]
     pub(crate) slow: Duration,
 }
 
-/// Whom to compare with.
+/// An implementation to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Other {
+pub(crate) enum Implementation {
     /// JGroups.
     Java,
 }
 
-/// Tables of several loads.
+/// Options for the benchmarks that tabulate several workloads.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TableArgs {
-    /// How long a round of a load takes.
+    /// Duration of each round.
     #[arg(long, value_parser = duration, default_value = "3s", value_name = "TIME")]
     pub(crate) time: Duration,
-    /// How many rounds of each load count; the table has medians.
+    /// Number of measured rounds per workload; the table shows medians.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) rounds: u8,
-    /// Compare with this toolkit in the same runs, where that can be done.
+    /// Compare with another implementation in the same runs, where the workload supports it.
     #[arg(long, value_enum, value_name = "PEER")]
-    pub(crate) peer: Option<Other>,
-    /// Only loads whose name contains this.
+    pub(crate) peer: Option<Implementation>,
+    /// Run only the workloads whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     pub(crate) only: Option<String>,
 }
 
-/// A share of messages.
-fn share(text: &str) -> Result<f64, String> {
+/// Parses a fraction from 0 to 0.5.
+fn fraction(text: &str) -> Result<f64, String> {
     match text.trim().parse::<f64>() {
         Ok(s) if (0.0..=0.5).contains(&s) => Ok(s),
-        _ => Err(format!("{text:?} is not a share from 0 to 0.5; write 0.01 for one in a hundred")),
+        _ => Err(format!("{text:?} is not a fraction from 0 to 0.5; 0.01 means 1 %")),
     }
 }
 
-/// What carries the messages.
+/// The role of a worker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Peer {
-    /// A member of a group that sends and receives rounds.
+    /// A member that sends and receives multicasts.
     Member,
-    /// A member that calls, or answers.
+    /// A member that makes sequential calls or replies to them.
     Caller,
-    /// The same, on one thread with its application.
+    /// Like `caller`, but driven from the application's thread.
     Pumped,
-    /// Bare sockets that call, or answer.
+    /// Bare sockets that make sequential calls or reply to them.
     Echo,
-    /// A member that calls methods, and has them.
+    /// A member that invokes and serves RPCs.
     Invoker,
-    /// A member that tells when its view changes.
+    /// A member that reports its view changes.
     Watcher,
-    /// Bare sockets.
+    /// Bare sockets that send and receive the multicast load.
     Floor,
-    /// A member of JGroups, in Java.
+    /// A JGroups member, in Java.
     Java,
 }
 
@@ -359,7 +360,7 @@ pub(crate) enum Peer {
 pub(crate) struct BenchMemberArgs {
     #[arg(long, value_enum)]
     pub(crate) peer: Peer,
-    /// Which one, from 0.
+    /// Zero-based index of this process.
     #[arg(long)]
     pub(crate) index: usize,
     #[arg(long)]
@@ -379,7 +380,7 @@ pub(crate) struct BenchMemberArgs {
     pub(crate) stack: StackArgs,
 }
 
-/// A number of bytes; k and M are powers of 1000, as in stack files.
+/// Parses a size in bytes; k and M are powers of 1000, as in stack files.
 fn size(text: &str) -> Result<usize, String> {
     let t = text.trim();
     let (digits, factor) = [("k", 1_000), ("K", 1_000), ("m", 1_000_000), ("M", 1_000_000)]
@@ -389,8 +390,8 @@ fn size(text: &str) -> Result<usize, String> {
     let bytes = digits.parse::<usize>().ok().and_then(|n| n.checked_mul(factor));
     match bytes {
         Some(n) if (16..=10_000_000).contains(&n) => Ok(n),
-        Some(n) => Err(format!("{n} bytes: a message has 16 bytes to 10M here")),
-        None => Err(format!("{text:?} is not a size; write 64, 1k or 60k")),
+        Some(n) => Err(format!("message size {n} is out of range (16 bytes to 10M)")),
+        None => Err(format!("{text:?} is not a size; expected e.g. 64, 1k or 60k")),
     }
 }
 

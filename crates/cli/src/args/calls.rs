@@ -1,4 +1,4 @@
-//! Options of `request` and `serve`.
+//! Arguments of `request`, `serve` and `map`.
 
 use super::{JoinArgs, duration};
 use clap::{Args, ValueEnum};
@@ -7,38 +7,38 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct RequestArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// The method.
+    /// Method name.
     pub(crate) method: String,
-    /// Its arguments: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff, null:.
+    /// Method arguments: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff, null:.
     pub(crate) args: Vec<String>,
-    /// Call this member only, by its name or address, instead of all others.
+    /// Call only the member with this name or address (default: all other members).
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
-    /// Whose answers are awaited.
+    /// Responses to wait for.
     #[arg(long, value_enum, default_value_t = Awaited::All)]
     pub(crate) wait: Awaited,
-    /// How long the call may take.
+    /// Maximum time to wait for the responses.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
-    /// Wait until the view has so many members before calling.
+    /// Wait until the view has at least N members before calling.
     #[arg(long, value_name = "N", default_value_t = 2)]
     pub(crate) members: usize,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
 
-/// Whose answers a call waits for.
+/// The responses that an RPC waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Awaited {
-    /// Everybody's.
+    /// A response from every member.
     All,
     /// The first value.
     First,
-    /// The values of more than half.
+    /// Values from more than half of the members.
     Majority,
-    /// Nobody's.
+    /// No response.
     None,
 }
 
@@ -53,39 +53,39 @@ impl From<Awaited> for Wait {
     }
 }
 
-/// What is done with a map.
+/// A map operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum MapVerb {
     /// Print the value of KEY.
     Get,
-    /// Give KEY this VALUE.
+    /// Set KEY to VALUE.
     Put,
-    /// Remove KEY, and print its value.
+    /// Remove KEY and print its value.
     Del,
     /// Print all entries.
     List,
-    /// Print all entries, and every change until interrupted.
+    /// Print all entries, then every change until interrupted.
     Watch,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct MapArgs {
-    /// The cluster, which is the map.
+    /// Cluster name, which identifies the map.
     pub(crate) cluster: String,
-    /// What to do.
+    /// Operation to perform.
     #[arg(value_enum)]
     pub(crate) verb: MapVerb,
     /// KEY, or KEY VALUE: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff.
     #[arg(value_name = "KEY|VALUE")]
     pub(crate) args: Vec<String>,
-    /// Without SEQUENCER, for groups of JGroups that do not have it: copies may differ if two members
-    /// change one key at the same time.
+    /// Do not use SEQUENCER, for JGroups clusters that lack it. Replicas may diverge if two members
+    /// change the same key concurrently.
     #[arg(long)]
     pub(crate) unordered: bool,
-    /// How long a change may take, and the fetching of the map.
+    /// Timeout for each update and for fetching the map.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
-    /// Wait until the view has so many members.
+    /// Wait until the view has at least N members.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) members: usize,
     #[command(flatten)]
@@ -94,11 +94,11 @@ pub(crate) struct MapArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// The method.
+    /// Method name.
     pub(crate) method: String,
-    /// The program and its first arguments; those of the call come after them.
+    /// Program and its leading arguments; the arguments of the RPC are appended.
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<String>,
     #[command(flatten)]

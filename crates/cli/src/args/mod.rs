@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments. Doc comments in this module are the `--help` text.
 
 mod bench;
 mod calls;
@@ -8,8 +8,8 @@ mod stack;
 mod up;
 
 pub(crate) use bench::{
-    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Level, McastArgs,
-    MulticastOrder, Other, Peer, RpcArgs, TableArgs, TeamArgs,
+    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
+    McastArgs, MulticastOrder, Peer, RpcArgs, TableArgs, TeamArgs,
 };
 pub(crate) use calls::{Awaited, MapArgs, MapVerb, RequestArgs, ServeArgs};
 pub(crate) use objects::{
@@ -25,7 +25,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Reliable group communication: clusters, views, ordered multicast. Speaks JGroups 5.5.
+/// Reliable group communication: clusters, views, ordered multicast. Compatible with JGroups 5.5.
 #[derive(Debug, Parser)]
 #[command(name = "rgroups", version, max_term_width = 100)]
 pub(crate) struct Cli {
@@ -35,16 +35,16 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// Options of every command.
+/// Options common to all commands.
 #[derive(Debug, Args)]
 pub(crate) struct Global {
-    /// Print JSON: one object, or one a line where the output is a stream.
+    /// Print JSON: a single object, or one object per line for streaming output.
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// When to use colour; NO_COLOR is honoured too.
+    /// When to use colour; NO_COLOR is also honoured.
     #[arg(long, global = true, value_enum, default_value_t = Color::Auto)]
     pub(crate) color: Color,
-    /// What to log on standard error, e.g. `info` or `rgroups=debug`.
+    /// Filter for log output on standard error, e.g. `info` or `rgroups=debug`.
     #[arg(long, global = true, env = "RGROUPS_LOG", value_name = "FILTER")]
     pub(crate) log: Option<String>,
     #[command(flatten)]
@@ -69,18 +69,18 @@ impl Color {
     }
 }
 
-/// The commands.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a cluster of several members on this machine and show it working.
+    /// Start a demo cluster on this machine and show its activity.
     ///
     /// Example: rgroups up --nodes 3 --for 20s
     Up(UpArgs),
-    /// Act on a cluster started with `up`: kill, partition, heal, status.
+    /// Control a cluster started with `up`: kill, partition, heal, status.
     ///
     /// Example: rgroups up-ctl partition A,B / C
     UpCtl(UpCtlArgs),
-    /// Chat by lines with everybody in a cluster.
+    /// Exchange lines of text with all members of a cluster.
     ///
     /// Example: rgroups chat demo -n alice
     Chat(ChatArgs),
@@ -91,43 +91,44 @@ pub(crate) enum Command {
     ///
     /// Example: echo hello | rgroups send demo --members 2
     Send(SendArgs),
-    /// Print or store what a cluster sends.
+    /// Print or store the messages sent in a cluster.
     ///
     /// A message is confirmed to its sender only after it has been written.
     ///
     /// Example: rgroups recv demo --count 10
     Recv(RecvArgs),
-    /// Call a method of all others, or of one, and print a row a member.
+    /// Invoke an RPC on one or all other members and print one line per member.
     ///
-    /// Exit code 5: some did not answer with a value.
+    /// Exit code 5: some members did not return a value.
     ///
     /// Example: rgroups request demo uptime --to B
     Request(RequestArgs),
-    /// Answer the calls of a method with a program.
+    /// Serve an RPC method by running a program.
     ///
     /// Example: rgroups serve demo uptime -- uptime --pretty
     Serve(ServeArgs),
-    /// Read, change or watch a map that all members of a cluster have (JGroups' ReplicatedHashMap).
+    /// Read, change or watch a replicated map (JGroups' ReplicatedHashMap).
     ///
-    /// The map lives in its members: one must stay, such as `watch`. Exit code 5: there is no such key.
+    /// The map exists only in the members, so one of them, such as `watch`, must keep running. Exit
+    /// code 5: the key does not exist.
     ///
     /// Example: rgroups map demo put colour blue
     Map(MapArgs),
-    /// Read or change a counter that the members of a cluster share.
+    /// Read or change a distributed counter.
     ///
     /// Example: rgroups counter tickets add 5
     Counter(CounterArgs),
-    /// Run a command while holding a lock that the members of a cluster share, or see who has one.
+    /// Run a command while holding a distributed lock, or show the holder of a lock.
     ///
     /// Example: rgroups lock run deploy --wait 30s -- ./deploy.sh
     Lock(LockArgs),
-    /// Print who leads a cluster, and every change of that: the first member of its view.
+    /// Print the leader of a cluster (the first member of its view) and every change of leader.
     ///
-    /// With PRIMARY in the stack nobody leads while the view is not known to be the primary one.
+    /// With PRIMARY in the stack, there is no leader unless the view is known to be primary.
     ///
     /// Example: rgroups leader demo --once
     Leader(LeaderArgs),
-    /// Fetch the state of a cluster into a file, or give a file as the state.
+    /// Fetch the state of a cluster into a file, or provide a file as the state.
     ///
     /// Example: rgroups state get demo state.bin
     State(StateArgs),
@@ -135,30 +136,31 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups view demo --follow
     View(ViewArgs),
-    /// Decode a capture file (pcap, pcapng) or bytes in hex into trees.
+    /// Decode a capture file (pcap, pcapng) or hex bytes and print each packet as a tree.
     ///
-    /// What is not decoded is listed at the end. Exit code 5: something that looks like JGroups
-    /// could not be decoded.
+    /// Traffic that was not decoded is listed at the end. Exit code 5: data that looks like JGroups
+    /// traffic could not be decoded.
     ///
     /// Example: tcpdump -i lo -w - | rgroups decode -
     Decode(DecodeArgs),
-    /// Ask members about themselves, without joining: Java's and ours, as JGroups' probe.sh does.
+    /// Query rgroups and JGroups members for diagnostics without joining, like JGroups' probe.sh.
     ///
-    /// Members answer if `diag.enabled=true` is set in their transport.
+    /// Members respond only if `diag.enabled=true` is set in their transport.
     ///
     /// Example: rgroups probe jmx=GMS member-addrs
     Probe(ProbeArgs),
-    /// Find out why members do not see each other: address, multicast, buffers, ports, who is there.
+    /// Diagnose why members do not find each other: addresses, multicast, buffers, ports,
+    /// discovery.
     ///
-    /// Exit code 6: something does not work.
+    /// Exit code 6: a check failed.
     ///
     /// Example: rgroups doctor --cluster demo
     Doctor(DoctorArgs),
-    /// Measure how fast it is on this machine.
+    /// Measure performance on this machine.
     ///
     /// Example: rgroups bench mcast --nodes 4 --time 5s --floor
     Bench(BenchArgs),
-    /// Run whole clusters in a simulator, from one seed.
+    /// Run clusters in a deterministic, seeded simulator.
     ///
     /// Example: rgroups sim run --seeds 100 --profile lossy --members 5
     Sim(SimArgs),
@@ -166,52 +168,52 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups config check udp.xml
     Config(ConfigArgs),
-    /// The version, and the JGroups version spoken.
+    /// Print the rgroups version and the JGroups wire version.
     Version,
-    /// Print the completions of a shell.
+    /// Print the completion script for a shell.
     ///
     /// Example: rgroups completions bash > ~/.local/share/bash-completion/completions/rgroups
     Completions {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: clap_complete::Shell,
     },
     /// Write the manual pages into a directory.
     ///
     /// Example: rgroups man ~/.local/share/man/man1
     Man {
-        /// The directory; it must exist.
+        /// Output directory; created if it does not exist.
         dir: PathBuf,
     },
-    /// One member of `up`.
+    /// Run a member process of `up` (internal).
     #[command(hide = true)]
     UpMember(UpMemberArgs),
-    /// One process of `bench`.
+    /// Run a worker process of `bench` (internal).
     #[command(hide = true)]
     BenchMember(BenchMemberArgs),
 }
 
-/// How to join a cluster.
+/// Options for joining a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// The transport preset.
+    /// Transport preset.
     #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
     pub(crate) transport: Transport,
-    /// Logical name of this member; default: host name and a number.
+    /// Logical name of this member (default: the host name and a number).
     #[arg(short, long)]
     pub(crate) name: Option<String>,
-    /// TCP: where to look for members, such as 192.0.2.7:7800 or 192.0.2.7[7800]; with commas;
-    /// default 127.0.0.1:7800.
+    /// TCP only: comma-separated addresses for discovery, such as 192.0.2.7:7800 or 192.0.2.7[7800]
+    /// (default: 127.0.0.1:7800).
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
     pub(crate) hosts: Vec<Endpoint>,
     /// Filled in from the global options.
     #[arg(skip)]
     pub(crate) stack: StackArgs,
-    /// Give up joining after this time. It does not end a wait for messages.
+    /// Maximum time to wait for the join. Does not limit waiting for messages.
     #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
     pub(crate) timeout: Duration,
 }
 
-/// The transports.
+/// The transport presets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Transport {
     /// UDP with IP multicast.
@@ -234,7 +236,7 @@ impl Transport {
 
 #[derive(Debug, Args)]
 pub(crate) struct ChatArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
@@ -248,57 +250,59 @@ pub(crate) struct StateArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateAction {
-    /// Ask a member for the state and write it to a file.
+    /// Request the state from a member and write it to a file.
     Get(StateGetArgs),
-    /// Give a file as the state to members that ask, until stopped.
+    /// Provide a file as the state to requesting members, until stopped.
     Put(StatePutArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StateGetArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// Where to; `-` is standard output.
+    /// Output file; `-` is standard output.
     pub(crate) file: PathBuf,
-    /// Ask this member, by its name or address; default: the members in turn until one gives it.
+    /// Name or address of the provider (default: try each member until one provides the state).
     #[arg(long, value_name = "MEMBER")]
     pub(crate) from: Option<String>,
-    /// How long the transfer may take.
+    /// Maximum duration of the transfer.
     #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
     pub(crate) within: Duration,
-    /// The protocol for states, in the place of the stack's own: STATE and STATE_SOCK take files of
-    /// any size, STATE_TRANSFER at most 2 GB in memory. All members need the same.
+    /// State transfer protocol, replacing the one in the stack. STATE and STATE_SOCK stream files
+    /// of any size; STATE_TRANSFER holds at most 2 GB in memory. All members must use the same
+    /// protocol.
     #[arg(long, value_enum, value_name = "PROTOCOL")]
     pub(crate) protocol: Option<StateProtocol>,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
 
-/// The protocols of state transfer.
+/// The state transfer protocols.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum StateProtocol {
-    /// In parts, under the cluster's own flow control.
+    /// In chunks, subject to the cluster's flow control.
     #[value(name = "STATE", alias = "state")]
     State,
-    /// Over a connection of its own.
+    /// Over a dedicated connection.
     #[value(name = "STATE_SOCK", alias = "state_sock")]
     StateSock,
-    /// In one message.
+    /// In a single message.
     #[value(name = "STATE_TRANSFER", alias = "state_transfer")]
     StateTransfer,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StatePutArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// The state.
+    /// File that contains the state.
     pub(crate) file: PathBuf,
-    /// Stop after giving it so many times.
+    /// Exit after this many completed transfers.
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// The protocol for states, in the place of the stack's own: STATE and STATE_SOCK take files of
-    /// any size, STATE_TRANSFER at most 2 GB in memory. All members need the same.
+    /// State transfer protocol, replacing the one in the stack. STATE and STATE_SOCK stream files
+    /// of any size; STATE_TRANSFER holds at most 2 GB in memory. All members must use the same
+    /// protocol.
     #[arg(long, value_enum, value_name = "PROTOCOL")]
     pub(crate) protocol: Option<StateProtocol>,
     #[command(flatten)]
@@ -307,9 +311,9 @@ pub(crate) struct StatePutArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ViewArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// Print each change until interrupted.
+    /// Print each view change until interrupted.
     #[arg(short, long)]
     pub(crate) follow: bool,
     #[command(flatten)]
@@ -318,7 +322,7 @@ pub(crate) struct ViewArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SendArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
     /// Send this text as one message, instead of lines from standard input.
     #[arg(last = true)]
@@ -326,19 +330,19 @@ pub(crate) struct SendArgs {
     /// Send this file as one message.
     #[arg(long, value_name = "FILE", conflicts_with = "text")]
     pub(crate) file: Option<PathBuf>,
-    /// Send so many generated messages of `--size` bytes.
+    /// Send N generated messages of `--size` bytes.
     #[arg(long, value_name = "N", conflicts_with_all = ["text", "file"])]
     pub(crate) count: Option<u64>,
     /// Size of generated messages in bytes.
     #[arg(long, default_value_t = 100, requires = "count")]
     pub(crate) size: usize,
-    /// Send to this member only, by its name or address.
+    /// Send only to the member with this name or address.
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
-    /// Wait until the view has so many members before sending.
+    /// Wait until the view has at least N members before sending.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) members: usize,
-    /// How long to wait at the end until everybody has consumed everything.
+    /// Maximum time to wait for the recipients to confirm that they have consumed all messages.
     #[arg(long, value_parser = duration, default_value = "120s", value_name = "TIME")]
     pub(crate) confirm: Duration,
     #[command(flatten)]
@@ -347,15 +351,15 @@ pub(crate) struct SendArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RecvArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// Stop after so many messages.
+    /// Stop after N messages.
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
     /// Stop after this time (20s, 2m; a bare number is seconds).
     #[arg(long = "for", value_parser = duration, value_name = "TIME")]
     pub(crate) duration: Option<Duration>,
-    /// Write the payload of the messages to this file, one after the other.
+    /// Write the concatenated payloads to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
     /// Write each payload unchanged and follow it with a newline, which reproduces the lines
@@ -365,10 +369,10 @@ pub(crate) struct RecvArgs {
     /// Print no messages, only the summary (count, bytes, SHA-256 over all payloads in order).
     #[arg(long)]
     pub(crate) summary: bool,
-    /// Show messages that this member sent itself, too.
+    /// Include messages sent by this member.
     #[arg(long)]
     pub(crate) own: bool,
-    /// Take at most so many bytes a second: a slow reader, whose pace its senders keep.
+    /// Consume at most this many bytes per second; flow control slows the senders to this rate.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) rate: Option<u64>,
     #[command(flatten)]
@@ -381,67 +385,68 @@ pub(crate) struct DecodeArgs {
     /// standard input.
     #[arg(required_unless_present = "wireshark", value_name = "FILE|-|HEX")]
     pub(crate) input: Vec<String>,
-    /// Hex: the bytes are a TCP stream (handshake, length-prefixed frames), not one packet.
+    /// Treat hex input as a TCP stream (handshake, length-prefixed frames) instead of one packet.
     #[arg(long)]
     pub(crate) stream: bool,
-    /// Print a dissector for Wireshark in Lua. Its first lines say how to install it.
+    /// Print a Wireshark dissector in Lua. Its first lines explain how to install it.
     #[arg(long, conflicts_with_all = ["input", "stream"])]
     pub(crate) wireshark: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ProbeArgs {
-    /// What to ask: `keys` lists what a member understands; `jmx=PROTOCOL[.ATTRIBUTE]`, `ops`,
-    /// `op=PROTOCOL.OPERATION`, `member-addrs`, `dump-digest`, `print-protocols` and others.
-    /// Without any: name, view and version.
+    /// Keys to query: `keys` lists those that a member supports, such as
+    /// `jmx=PROTOCOL[.ATTRIBUTE]`, `ops`, `op=PROTOCOL.OPERATION`, `member-addrs`, `dump-digest`
+    /// and `print-protocols` (default: name, view and version).
     #[arg(value_name = "KEY[=VALUE]")]
     pub(crate) keys: Vec<String>,
-    /// Ask here: a multicast group (default 224.0.75.75), or a host, which is asked over TCP; may
-    /// be repeated.
+    /// Multicast group to query, or a host to query over TCP; may be repeated (default:
+    /// 224.0.75.75).
     #[arg(long, value_name = "HOST", value_parser = stack::ip)]
     pub(crate) addr: Vec<IpAddr>,
-    /// The port; over TCP the first one of the range.
+    /// Diagnostics port; over TCP, the first port of the range.
     #[arg(long, default_value_t = 7500)]
     pub(crate) port: u16,
-    /// Over TCP: how many further ports are asked.
+    /// TCP only: number of additional ports to query.
     #[arg(long, default_value_t = 10, value_name = "N")]
     pub(crate) port_range: u16,
-    /// Ask over TCP: this host, or those of `--addr`, and all that their members name.
+    /// Query over TCP: the local host or the hosts in `--addr`, then all hosts their members
+    /// report.
     #[arg(long)]
     pub(crate) tcp: bool,
-    /// Ask on the interface with this address only; default: on all.
+    /// Send only on the interface with this address (default: all interfaces).
     #[arg(long, value_name = "HOST", value_parser = stack::ipv4)]
     pub(crate) bind: Option<Ipv4Addr>,
-    /// The passcode that members ask for.
+    /// Passcode required by the members.
     #[arg(long, env = "RGROUPS_PASSCODE", hide_env_values = true)]
     pub(crate) passcode: Option<String>,
-    /// Only members of clusters whose name fits; `*` stands for anything.
+    /// Query only clusters whose name matches this pattern; `*` is a wildcard.
     #[arg(long, value_name = "PATTERN")]
     pub(crate) cluster: Option<String>,
-    /// Show only answers that contain this text.
+    /// Show only responses that contain this text.
     #[arg(long = "match", value_name = "TEXT")]
     pub(crate) matching: Option<String>,
-    /// How long to wait for answers.
+    /// Time to wait for responses.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) timeout: Duration,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// The cluster whose members are asked for; without it the doctor only listens.
+    /// Cluster whose members to discover (default: only listen).
     #[arg(long)]
     pub(crate) cluster: Option<String>,
-    /// How long to listen to the group.
+    /// Time to listen to the multicast group.
     #[arg(long, value_parser = duration, default_value = "3s", value_name = "TIME")]
     pub(crate) listen: Duration,
-    /// Write what was found, and the configuration, to a file: for a bug report.
+    /// Write the findings and the configuration to a file, for a bug report.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
-    /// The transport preset.
+    /// Transport preset.
     #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
     pub(crate) transport: Transport,
-    /// TCP: where to look for members, such as 192.0.2.7:7800 or 192.0.2.7[7800]; with commas;
-    /// default 127.0.0.1:7800.
+    /// TCP only: comma-separated addresses for discovery, such as 192.0.2.7:7800 or 192.0.2.7[7800]
+    /// (default: 127.0.0.1:7800).
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
     pub(crate) hosts: Vec<Endpoint>,
     /// Filled in from the global options.
@@ -449,19 +454,18 @@ pub(crate) struct DoctorArgs {
     pub(crate) stack: StackArgs,
 }
 
-/// A time such as `500ms`, `20s`, `2m`; a bare number is seconds.
+/// Parses a duration such as `500ms`, `20s` or `1h 30m`; a bare number is seconds.
 fn duration(text: &str) -> Result<Duration, String> {
-    let t = text.trim();
-    let (digits, factor) = [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0)]
-        .into_iter()
-        .find_map(|(suffix, f)| t.strip_suffix(suffix).map(|d| (d, f)))
-        .unwrap_or((t, 1.0));
-    digits
-        .parse::<f64>()
-        .ok()
-        .filter(|n| *n >= 0.0 && n.is_finite())
-        .map(|n| Duration::from_secs_f64(n * factor))
-        .ok_or_else(|| format!("{text:?} is not a time; write 500ms, 20s or 2m"))
+    let parsed = match text.trim().parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => humantime::parse_duration(text.trim()).ok(),
+    };
+    parsed
+        // A larger value could overflow when it is added to the current time.
+        .filter(|d| d.as_secs() <= u64::from(u32::MAX))
+        .ok_or_else(|| {
+            format!("{text:?} is not a duration of up to 136 years; expected e.g. 500ms, 20s or 2m")
+        })
 }
 
 #[cfg(test)]
@@ -470,14 +474,18 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn times_have_units() {
+    fn durations_have_units() {
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        assert!(duration("soon").is_err());
+        assert_eq!(duration("1.5s"), duration("1.5"));
+        assert_eq!(duration("1h 30m"), Ok(Duration::from_secs(5400)));
+        for invalid in ["soon", "-1s", "NaN", "1e30", "1e30s", "1e19"] {
+            assert!(duration(invalid).is_err(), "{invalid}");
+        }
     }
 }

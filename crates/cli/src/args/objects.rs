@@ -1,4 +1,4 @@
-//! Options of `counter`, `lock` and `leader`.
+//! Arguments of `counter`, `lock` and `leader`.
 
 use super::{JoinArgs, duration};
 use clap::{Args, Subcommand, ValueEnum};
@@ -6,56 +6,56 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct CounterArgs {
-    /// Which counter.
+    /// Counter name.
     #[arg(value_name = "NAME")]
     pub(crate) counter: String,
-    /// What is done with it.
+    /// Operation to perform.
     #[arg(value_enum)]
     pub(crate) action: CounterAction,
-    /// Numbers that this needs.
+    /// Operands of the operation.
     #[arg(value_name = "N", allow_negative_numbers = true)]
     pub(crate) numbers: Vec<i64>,
     #[command(flatten)]
     pub(crate) shared: SharedArgs,
-    /// What it is if nobody has used it yet.
+    /// Initial value, if the counter does not exist yet.
     #[arg(long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) initial: i64,
-    /// How long the coordinator may take to answer.
+    /// Maximum time to wait for the coordinator's response.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
-    /// How often `watch` looks.
+    /// Polling interval of `watch`.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) every: Duration,
 }
 
-/// Whose members share it.
+/// Options for joining the cluster that hosts a counter or lock.
 #[derive(Debug, Args)]
 pub(crate) struct SharedArgs {
-    /// The cluster whose members share it. It is gone when the last of them is.
+    /// Cluster that hosts the counter or lock, which ceases to exist when the last member leaves.
     #[arg(long, default_value = "shared")]
     pub(crate) cluster: String,
-    /// Wait until the view has so many members before asking.
+    /// Wait until the view has at least N members before starting the operation.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) members: usize,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
 
-/// What is done with a counter.
+/// A counter operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum CounterAction {
-    /// Print its value.
+    /// Print the value.
     Get,
-    /// Give it the value N.
+    /// Set the value to N.
     Set,
-    /// Add N to it (default 1), and print what it is then.
+    /// Add N (default: 1) and print the new value.
     Add,
-    /// Give it the second value if it has the first one. Exit code 6: it has another, which is
-    /// printed.
+    /// Compare and swap: set the value to the second N if it equals the first. Exit code 6: the
+    /// value differs, and is printed.
     Cas,
-    /// Print its value, and again whenever it has changed, until stopped. Keeps it alive, too.
+    /// Print the value and every observed change, until stopped. Also keeps the counter alive.
     Watch,
-    /// Delete it: who uses it next begins with the initial value.
+    /// Delete the counter; its next use starts from the initial value.
     Delete,
 }
 
@@ -69,18 +69,20 @@ pub(crate) struct LockArgs {
 pub(crate) enum LockAction {
     /// Run a command while holding a lock.
     ///
-    /// The command finds the name of the lock in RGROUPS_LOCK and its fencing token in
-    /// RGROUPS_LOCK_TOKEN: a number that grows with every grant. Give it to what the lock protects, and
-    /// let that refuse lower ones. If the lock is lost, the command and what it has started get SIGTERM,
-    /// and SIGKILL after the time of grace.
+    /// The command receives the lock name in RGROUPS_LOCK and the fencing token in
+    /// RGROUPS_LOCK_TOKEN. The token increases with every grant: pass it to the protected resource,
+    /// which should reject lower tokens. If the lock is lost, the command and its child processes
+    /// receive SIGTERM, then SIGKILL after the grace period.
     ///
-    /// Exit codes: that of the command (128 and the number of a signal that ended it); 121 the lock was
-    /// not obtained, in time or at all; 122 it was lost while the command ran; 123 not connected; 126
-    /// and 127 the command cannot be run, or is not there; 2 and 3 wrong usage or configuration.
+    /// Exit codes: that of the command (128 plus the signal number if a signal terminated it); 121
+    /// the lock was not acquired; 122 the lock was lost while the command ran; 123 not connected;
+    /// 126 the command cannot be run; 127 the command was not found; 2 invalid usage; 3 invalid
+    /// configuration.
     ///
-    /// Example: rgroups lock run deploy --wait 30s -- sh -c './deploy.sh --fence $RGROUPS_LOCK_TOKEN'
+    /// Example: rgroups lock run deploy --wait 30s -- sh -c './deploy.sh --fence
+    /// $RGROUPS_LOCK_TOKEN'
     Run(LockRunArgs),
-    /// Print who has a lock, since when, and how many wait for it.
+    /// Print the holder of a lock, how long it has been held, and the number of waiters.
     ///
     /// Example: rgroups lock show deploy
     Show(LockShowArgs),
@@ -88,19 +90,19 @@ pub(crate) enum LockAction {
 
 #[derive(Debug, Args)]
 pub(crate) struct LockRunArgs {
-    /// Which lock.
+    /// Lock name.
     #[arg(value_name = "NAME")]
     pub(crate) lock: String,
-    /// The command and its arguments.
+    /// Command to run, with its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<String>,
-    /// Wait for it for so long at most; default: until it is had.
+    /// Maximum time to wait for the lock (default: unlimited).
     #[arg(long, value_parser = duration, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
-    /// Do not wait: only if nobody has it.
+    /// Fail instead of waiting if the lock is held.
     #[arg(long = "try", conflicts_with = "wait")]
     pub(crate) now_or_never: bool,
-    /// How long the command may take to end after SIGTERM when the lock is lost.
+    /// Time between SIGTERM and SIGKILL if the lock is lost.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) grace: Duration,
     #[command(flatten)]
@@ -109,10 +111,10 @@ pub(crate) struct LockRunArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LockShowArgs {
-    /// Which lock.
+    /// Lock name.
     #[arg(value_name = "NAME")]
     pub(crate) lock: String,
-    /// How long the member that keeps the locks may take to answer.
+    /// Maximum time to wait for the lock server's response.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
     #[command(flatten)]
@@ -121,9 +123,9 @@ pub(crate) struct LockShowArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LeaderArgs {
-    /// The cluster.
+    /// Cluster name.
     pub(crate) cluster: String,
-    /// Print who leads now, and end. Exit code 5: nobody does within 10 s.
+    /// Print the current leader and exit. Exit code 5: no leader within 10 s.
     #[arg(long)]
     pub(crate) once: bool,
     #[command(flatten)]

@@ -15,19 +15,19 @@ pub(crate) struct SimArgs {
 pub(crate) enum SimAction {
     /// Run many seeds and check every invariant.
     Run {
-        /// How many seeds.
+        /// Number of seeds.
         #[arg(long, default_value_t = 100)]
         seeds: u64,
-        /// The first seed.
+        /// First seed.
         #[arg(long, default_value_t = 1)]
         first: u64,
         #[command(flatten)]
         shape: SimShape,
-        /// Worker threads; default: one per processor.
+        /// Number of worker threads (default: one per processor).
         #[arg(long)]
         threads: Option<usize>,
-        /// Print what the seeds went through: what happened to messages of each kind, how waits ended,
-        /// which changes of the membership met. What none of them went through is always told.
+        /// Print the coverage tables: the fate of messages by kind, the outcomes of waits, and
+        /// overlapping membership changes. Uncovered cells are always reported.
         #[arg(long)]
         coverage: bool,
         /// Exit with code 6 if an invariant was checked less often than this file requires.
@@ -38,7 +38,7 @@ pub(crate) enum SimAction {
     },
     /// Run one seed or saved scenario and print its transcript.
     Replay {
-        /// The seed, or a scenario file written by --save.
+        /// Seed, or a scenario file written by --save.
         #[arg(value_name = "SEED|FILE")]
         source: String,
         /// Also write the run to this file, as a scenario that does not depend on the generator.
@@ -49,141 +49,143 @@ pub(crate) enum SimAction {
         /// Print only the hash of the transcript.
         #[arg(long)]
         hash: bool,
-        /// Only these of its events, as `sim shrink` names them.
+        /// Run only the events with these indices, as printed by `sim shrink`.
         #[arg(long, value_delimiter = ',', value_name = "N")]
         only: Option<Vec<usize>>,
-        /// Without loss, duplicates, reordering and wrong clocks.
+        /// Disable loss, duplication, reordering and clock errors.
         #[arg(long)]
         quiet: bool,
     },
-    /// Make a failing seed small: which of its events are needed for the failure.
+    /// Shrink a failing seed to the events that are needed for the failure.
     ///
-    /// Prints them as a script, and the command that replays it.
+    /// Prints these events as a script, and the command that replays it.
     ///
     /// Example: rgroups sim shrink 265 --profile mixed --members 5
     Shrink {
-        /// The seed.
+        /// Failing seed.
         seed: u64,
         #[command(flatten)]
         shape: SimShape,
-        /// How long to try.
+        /// Maximum time to spend shrinking.
         #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
         within: Duration,
     },
-    /// How much time, how many messages and how many bytes large groups take to form, to lose a
-    /// member and to merge, in virtual time.
+    /// Measure the virtual time, messages and bytes that large groups need to form, to exclude a
+    /// member and to merge.
     ///
     /// Example: rgroups sim scale --members 300
     Scale {
-        /// How many members; with commas.
+        /// Comma-separated group sizes.
         #[arg(long, default_value = "50,100", value_delimiter = ',', value_name = "N")]
         members: Vec<usize>,
-        /// The transport: udp or tcp.
+        /// Transport: udp or tcp.
         #[arg(long, default_value = "udp")]
         transport: String,
-        /// Print what was sent of each kind.
+        /// Print the traffic by message kind.
         #[arg(long)]
         kinds: bool,
     },
-    /// Run every order of deliveries, losses and deaths of a small situation.
+    /// Explore every interleaving of deliveries, losses and crashes in a small scenario.
     ///
     /// Example: rgroups sim explore tail-repair
     Explore {
-        /// Which situation: `tail-repair` (three members survive a fourth).
+        /// Scenario to explore: `tail-repair` (three members survive the crash of a fourth).
         situation: String,
-        /// Packets lost in one run.
+        /// Maximum number of lost packets per run.
         #[arg(long, default_value_t = 2)]
         losses: u8,
-        /// Further members that die in one run.
+        /// Maximum number of additional crashes per run.
         #[arg(long, default_value_t = 1)]
         crashes: u8,
-        /// How often in one run timers fire while packets are on their way.
+        /// Maximum number of times per run that timers fire while packets are in flight.
         #[arg(long, default_value_t = 0)]
         late: u8,
-        /// Stop after so many states of each case.
+        /// Stop each case after this many states.
         #[arg(long)]
         at_most: Option<u64>,
-        /// Only this case: a `member` is gone, or the `coordinator`.
+        /// Explore only the case in which a `member`, or the `coordinator`, has crashed.
         #[arg(long)]
         gone: Option<String>,
     },
     /// Run a scenario script and compare it with its expected transcript.
     Script {
-        /// The script.
+        /// Script file.
         file: PathBuf,
     },
 }
 
-/// What the simulated runs look like.
+/// Options that constrain the generated scenarios.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SimShape {
-    /// The fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
-    /// apart, strangers or mixed. Seeds take several, separated by commas, in turn; `sends` stands for
+    /// Fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
+    /// apart, strangers or mixed. Seeds cycle through a comma-separated list; `sends` stands for
     /// lossy, burst, slow, frozen, churn and star with `--sends`. `all` draws the profile and every
     /// option that is not given, independently for each seed; `--order=false` pins a feature off.
     #[arg(long, default_value = "lossy")]
     pub(crate) profile: String,
-    /// Applications wait for many of their messages, at all levels, and credit is set in unusual ways.
+    /// Use many synchronous sends, at all levels, and unusual credit settings.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) sends: Option<bool>,
-    /// Members agree which views are primary (docs/guide/partitions.md).
+    /// Enable primary views (docs/guide/partitions.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) primary: Option<bool>,
-    /// Views are installed by all members together (docs/guide/view-synchrony.md).
+    /// Enable view synchrony (docs/guide/view-synchrony.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) vsync: Option<bool>,
-    /// Multicasts are in total order (docs/guide/total-order.md).
+    /// Enable total order for multicasts (docs/guide/total-order.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) order: Option<bool>,
-    /// Applications call methods of each other (docs/guide/rpc.md).
+    /// Make applications invoke RPCs on each other (docs/guide/rpc.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) calls: Option<bool>,
-    /// Members have COUNTER and PRIMARY, and use counters.
+    /// Add COUNTER and PRIMARY to the stack, and use counters.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) counters: Option<bool>,
-    /// Nodes begin with the state of another one, and members ask for states (docs/guide/state-transfer.md).
+    /// Transfer state to joining members, and make members request state
+    /// (docs/guide/state-transfer.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) states: Option<bool>,
-    /// Members have LOCK and PRIMARY, and use locks (docs/guide/locks.md).
+    /// Add LOCK and PRIMARY to the stack, and use locks (docs/guide/locks.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) locks: Option<bool>,
-    /// Members have SEQUENCER and PRIMARY, and share a map (docs/guide/map.md).
+    /// Add SEQUENCER and PRIMARY to the stack, and use a replicated map (docs/guide/map.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) maps: Option<bool>,
-    /// Applications send bursts of multicasts around every fault; those pass the layers in rows
+    /// Send bursts of multicasts around every fault, which the stack processes as message runs.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) rows: Option<bool>,
-    /// Messages carry random combinations of all message flags.
+    /// Set random combinations of all message flags.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) flags: Option<bool>,
-    /// Payloads are bytes, objects, composites or empty, from zero bytes to many fragments.
+    /// Use byte, object, composite and empty payloads, from zero bytes to many fragments.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) payloads: Option<bool>,
-    /// Faults come in a burst: several members depart together, or many one-way cuts begin together.
+    /// Inject faults in bursts: several members depart, or many one-way link failures begin,
+    /// together.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) cascades: Option<bool>,
-    /// TCPPING lists its hosts by name, and resolves them at each discovery.
+    /// Configure TCPPING with host names, which it resolves at each discovery.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) names: Option<bool>,
-    /// Total order is uniform; default: in half of the seeds that have total order.
+    /// Make total order uniform (default: in half of the seeds that use total order).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,
-    /// The policy of PRIMARY: `keep_majority`, `static_quorum` or `keep_oldest`.
+    /// Policy of PRIMARY: `keep_majority`, `static_quorum` or `keep_oldest`.
     #[arg(long)]
     pub(crate) policy: Option<String>,
-    /// The behaviour of a member outside the primary view: report, refuse or leave.
+    /// Behaviour of a member outside the primary view: report, refuse or leave.
     #[arg(long)]
     pub(crate) minority: Option<String>,
-    /// The transport: udp, tcp or inproc; default: drawn for each seed.
+    /// Transport: udp, tcp or inproc (default: drawn for each seed).
     #[arg(long)]
     pub(crate) transport: Option<String>,
-    /// Number of members; default: 5, or 2 to 9 with `--profile all`.
+    /// Number of members (default: 5, or 2 to 9 with `--profile all`).
     #[arg(long)]
     pub(crate) members: Option<usize>,
-    /// The stack: `default`, or `new` (NAKACK4 and UNICAST4).
+    /// Protocol stack: `default`, or `new` (NAKACK4 and UNICAST4).
     #[arg(long)]
     pub(crate) stack: Option<String>,
-    /// Switch a deliberately wrong protocol on.
+    /// Enable a mutant: a deliberately injected protocol bug.
     #[cfg(feature = "mutants")]
     #[arg(long, value_name = "NAME")]
     pub(crate) mutant: Option<String>,

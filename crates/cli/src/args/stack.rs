@@ -1,14 +1,14 @@
-//! Arguments about stacks: which one is used, and the command `config`.
+//! The global options that select a protocol stack, and the arguments of `config`.
 
 use super::{Cli, Command, LockAction, StateAction};
 use clap::{Args, Subcommand, ValueEnum};
 use rgroups::Endpoint;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
-/// Which stack, and what comes on top of it.
+/// The protocol stack and its overrides.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct StackArgs {
-    /// The stack: a file (JGroups' XML, or TOML) or the name of a preset, such as udp.xml.
+    /// Protocol stack: a file (JGroups XML or TOML) or the name of a preset, such as udp.xml.
     #[arg(
         short,
         long,
@@ -18,8 +18,8 @@ pub(crate) struct StackArgs {
         value_name = "FILE"
     )]
     pub(crate) config: Option<String>,
-    /// Define a property (`-D jgroups.bind_addr=loopback`) or set an attribute of a protocol (`-D
-    /// MFC.max_credits=2M`); may be repeated.
+    /// Define a property (`-D jgroups.bind_addr=loopback`) or set a protocol attribute
+    /// (`-D MFC.max_credits=2M`); may be repeated.
     #[arg(short = 'D', global = true, value_name = "NAME=VALUE")]
     pub(crate) define: Vec<String>,
 }
@@ -32,8 +32,9 @@ pub(super) fn host(text: &str) -> Result<Endpoint, String> {
 /// Parses an IP address, or resolves a host name to its first IPv4 address.
 pub(super) fn ip(text: &str) -> Result<IpAddr, String> {
     text.parse().or_else(|_| {
-        let mut found =
-            (text, 0).to_socket_addrs().map_err(|e| format!("cannot resolve it: {e}"))?;
+        let mut found = (text, 0)
+            .to_socket_addrs()
+            .map_err(|e| format!("cannot resolve the host name: {e}"))?;
         found
             .find(SocketAddr::is_ipv4)
             .map(|at| at.ip())
@@ -50,8 +51,8 @@ pub(super) fn ipv4(text: &str) -> Result<Ipv4Addr, String> {
 }
 
 impl Cli {
-    /// Hands the global options to the command that needs them.
-    pub(crate) fn spread(mut self) -> Self {
+    /// Copies the global stack options into the arguments of the subcommand.
+    pub(crate) fn propagate_globals(mut self) -> Self {
         let stack = self.global.stack.clone();
         match &mut self.command {
             Command::Up(a) => a.stack = stack,
@@ -101,48 +102,48 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigAction {
-    /// Say everything that is wrong or doubtful about a file; exits with 3 if it cannot be used.
+    /// Report all errors and warnings in a stack file. Exit code 3: the file cannot be used.
     Check {
-        /// The file, or the name of a preset; default: the one given with --config.
+        /// Stack file or preset name (default: the value of --config).
         file: Option<String>,
     },
-    /// Effective values, where they come from and what they mean.
+    /// Show the effective attribute values with their origin and meaning.
     Explain {
-        /// PROTOCOL or PROTOCOL.ATTR; default: everything in the stack.
+        /// PROTOCOL or PROTOCOL.ATTR (default: the whole stack).
         what: Option<String>,
     },
-    /// The stack that is in effect, without what are defaults.
+    /// Print the effective stack, omitting default values.
     Show {
-        /// In which form.
+        /// Output format.
         #[arg(long, value_enum, default_value_t = StackForm::Xml)]
         to: StackForm,
     },
-    /// The same stack in the other form; files that it includes are put in their place.
+    /// Convert a stack file between XML and TOML, inlining included files.
     Convert {
-        /// The file, or the name of a preset.
+        /// Stack file or preset name.
         file: String,
-        /// Into which form.
+        /// Output format.
         #[arg(long, value_enum)]
         to: StackForm,
     },
-    /// In what two stacks differ; exits with 6 if members that use them would not work together.
+    /// Compare two stacks. Exit code 6: members that use them cannot interoperate.
     Diff {
-        /// The one.
+        /// First stack file or preset name.
         a: String,
-        /// The other.
+        /// Second stack file or preset name.
         b: String,
     },
-    /// The protocols that exist here.
+    /// List the available protocols.
     Protocols,
-    /// The stacks that are built in.
+    /// List the built-in stacks.
     Presets,
 }
 
-/// The forms of stack files.
+/// The formats of stack files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum StackForm {
-    /// JGroups' XML.
+    /// JGroups XML.
     Xml,
-    /// TOML with the same names.
+    /// TOML with the same protocol and attribute names.
     Toml,
 }

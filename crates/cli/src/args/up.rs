@@ -1,4 +1,4 @@
-//! The arguments of `up` and `up-ctl`.
+//! Arguments of `up` and `up-ctl`.
 
 use super::{StackArgs, Transport, duration};
 use clap::{Args, Subcommand};
@@ -7,22 +7,22 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
-    /// How many members, named A, B, C …
+    /// Number of members, named A, B, C …
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=26))]
     pub(crate) nodes: u8,
-    /// The transport.
+    /// Transport preset.
     #[arg(long, value_enum, default_value_t = Transport::Udp)]
     pub(crate) transport: Transport,
     /// Cluster name.
     #[arg(long, default_value = "demo")]
     pub(crate) cluster: String,
-    /// Stop by itself after this time (20s, 2m; a bare number is seconds).
+    /// Stop after this time (20s, 2m; a bare number is seconds).
     #[arg(long = "for", value_parser = duration, value_name = "TIME")]
     pub(crate) duration: Option<Duration>,
-    /// Every member multicasts one message per this time; 0 = none.
+    /// Interval between the multicasts of each member; 0 disables them.
     #[arg(long, value_parser = duration, default_value = "200ms", value_name = "TIME")]
     pub(crate) every: Duration,
-    /// Name of the control socket for `up-ctl`, when several clusters run.
+    /// Name of the control socket for `up-ctl`; needed to run several clusters.
     #[arg(long, default_value = "default")]
     pub(crate) control: String,
     /// Filled in from the global options.
@@ -43,36 +43,36 @@ pub(crate) struct UpCtlArgs {
 pub(crate) enum UpAction {
     /// Kill a member without letting it leave (signal 9).
     Kill {
-        /// The member.
+        /// Member name.
         member: String,
     },
-    /// Let a member leave properly.
+    /// Make a member leave gracefully.
     Leave {
-        /// The member.
+        /// Member name.
         member: String,
     },
-    /// Let a member stand still for a time, as if its host were starved (SIGSTOP, then SIGCONT).
+    /// Pause a member, as if its host were starved of CPU (SIGSTOP, then SIGCONT).
     Pause {
-        /// The member.
+        /// Member name.
         member: String,
-        /// For how long. A second `pause` counts anew; `0s` lets it go on.
+        /// Duration of the pause. Another `pause` restarts the timer; `0s` resumes the member.
         #[arg(value_parser = duration, default_value = "5s", value_name = "TIME")]
         time: Duration,
     },
-    /// Start another member, or one that was killed, anew.
+    /// Start a new member, or restart one that was killed.
     Add {
-        /// Its name; default: the next letter.
+        /// Member name (default: the next unused letter).
         member: Option<String>,
     },
-    /// Cut the network between groups, e.g. `partition A,B / C`.
+    /// Partition the network between groups of members, e.g. `partition A,B / C`.
     Partition {
         /// Groups of members, separated by `/`.
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Undo all partitions.
+    /// Heal all partitions.
     Heal,
-    /// Who is there, and which view each one has.
+    /// List the members with their states and views.
     Status,
     /// Stop the cluster.
     Stop,

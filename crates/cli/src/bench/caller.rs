@@ -1,9 +1,9 @@
-//! A member in a process of its own that calls, one message after the other, or answers.
+//! The worker process of `rtt` and `rsvp`: a member that makes sequential calls or replies to them.
 
-use super::load::{Calls, Figures, Order, Report, histogram, recorded};
+use super::load::{Calls, Figures, Instruction, Report, histogram, recorded};
 use super::machine;
 use super::member::{await_members, builder};
-use super::process::{orders, tell};
+use super::process::{instructions, send_report};
 use crate::args::{BenchMemberArgs, Level};
 use bytes::{Bytes, BytesMut};
 use rgroups::{AckOptions, Address, Channel, Event, Events, Message, SyncLevel};
@@ -11,23 +11,23 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// The first byte of a message that is to be sent back.
-const ASKS: u8 = 0;
-/// Of one that is not.
-const TELLS: u8 = 1;
-/// Of the last one.
-const OVER: u8 = 2;
+/// First byte of a message that must be echoed.
+const ECHO: u8 = 0;
+/// First byte of a message that needs no reply.
+const ONE_WAY: u8 = 1;
+/// First byte of the message that ends the round.
+const END_OF_ROUND: u8 = 2;
 
 type Latencies = hdrhistogram::Histogram<u64>;
 
-/// Runs the process until its parent goes.
+/// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (ch, events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
     serve(a, ch, events).await
 }
 
-/// The same on one thread, which turns the member whenever the application waits. The runtime has its own
-/// meanwhile, for orders and timers.
+/// Like [`run`], but on a single thread that pumps the member whenever the application waits. The
+/// tokio runtime handles instructions and timers on its own threads.
 pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
     const TURN: Duration = Duration::from_millis(10);
     let a = a.clone();
@@ -35,7 +35,7 @@ pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
         let (mut pump, events) =
             builder(&a)?.connect_pumped(&a.cluster).map_err(|e| e.to_string())?;
         while pump.channel().is_none() && pump.pump(TURN) {}
-        let mut serving = pin!(serve(&a, pump.channel().ok_or("it could not join")?, events));
+        let mut serving = pin!(serve(&a, pump.channel().ok_or("failed to join")?, events));
         loop {
             if let Poll::Ready(done) =
                 serving.as_mut().poll(&mut Context::from_waker(Waker::noop()))
@@ -51,17 +51,17 @@ pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
 }
 
 async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(), String> {
-    let mut orders = orders();
+    let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
-    tell(&Report::Ready { at: None });
-    while let Some(order) = orders.recv().await {
-        let Order::Call(calls) = order else { continue };
+    send_report(&Report::Ready { at: None });
+    while let Some(instruction) = instructions.recv().await {
+        let Instruction::Call(calls) = instruction else { continue };
         let (cpu, began) = (machine::own_us(), Instant::now());
         let latency = match a.index {
             0 => Some(call(calls, &members, &ch, &mut events).await?),
-            _ => answer(&ch, &mut events).await.map(|()| None)?,
+            _ => echo(&ch, &mut events).await.map(|()| None)?,
         };
-        tell(&Report::Done(Figures {
+        send_report(&Report::Done(Figures {
             delivered: calls.count,
             wall_us: began.elapsed().as_micros() as u64,
             cpu_us: machine::own_us() - cpu,
@@ -74,7 +74,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
     Ok(())
 }
 
-/// Process 0.
+/// Makes the calls of a round; runs in process 0.
 async fn call(
     calls: Calls,
     members: &[Address],
@@ -89,17 +89,18 @@ async fn call(
     let timeout = Duration::from_millis(calls.timeout_ms);
     let latencies = match calls.level.map(SyncLevel::from) {
         None => {
-            let to = *members.get(1).ok_or("there is nobody to call")?;
-            round_trips(calls.count, to, &first(ASKS), timeout, ch, events).await?
+            let to = *members.get(1).ok_or("no other member to call")?;
+            round_trips(calls.count, to, &first(ECHO), timeout, ch, events).await?
         }
         Some(level) => {
             let sync = AckOptions { level, timeout: Some(timeout), to: None };
-            let sending = synchronous(calls.count, first(TELLS), sync, members.len(), ch.clone());
-            // What this member multicasts comes to itself too, and is acknowledged when it is taken.
+            let sending = synchronous(calls.count, first(ONE_WAY), sync, members.len(), ch.clone());
+            // The sender also receives its own multicasts, and acknowledges them only when it
+            // consumes them.
             consume_until_done(sending, events).await?
         }
     };
-    ch.send(Message::multicast(first(OVER))).await.map_err(|e| e.to_string())?;
+    ch.send(Message::multicast(first(END_OF_ROUND))).await.map_err(|e| e.to_string())?;
     Ok(latencies)
 }
 
@@ -121,12 +122,12 @@ async fn round_trips(
     ch: &Channel,
     events: &mut Events,
 ) -> Result<Latencies, String> {
-    let mut latencies = histogram().ok_or("no memory for latencies")?;
-    // One timer that is put off: a new one for each call would wake the runtime.
+    let mut latencies = histogram().ok_or("cannot allocate the latency histogram")?;
+    // Reuse one timer: creating one per call would wake the runtime.
     let mut deadline = pin!(tokio::time::sleep(timeout));
     for n in 0..count {
         let began = Instant::now();
-        let answered = async {
+        let replied = async {
             let sent = ch.send(Message::unicast(to, message.clone())).await;
             sent.map_err(|e| e.to_string())?;
             loop {
@@ -139,8 +140,8 @@ async fn round_trips(
         };
         deadline.as_mut().reset((began + timeout).into());
         tokio::select! {
-            answered = answered => answered?,
-            () = &mut deadline => return Err(format!("call {n}: no answer in {timeout:?}")),
+            replied = replied => replied?,
+            () = &mut deadline => return Err(format!("call {n}: no reply within {timeout:?}")),
         }
         latencies.saturating_record(began.elapsed().as_nanos() as u64);
     }
@@ -154,7 +155,7 @@ async fn synchronous(
     members: usize,
     ch: Channel,
 ) -> Result<Latencies, String> {
-    let mut latencies = histogram().ok_or("no memory for latencies")?;
+    let mut latencies = histogram().ok_or("cannot allocate the latency histogram")?;
     for n in 0..count {
         let began = Instant::now();
         let outcome = ch.send_and_wait(Message::multicast(message.clone()), sync.clone()).await;
@@ -184,18 +185,18 @@ async fn consume_until_done(
     }
 }
 
-/// Every other process.
-async fn answer(ch: &Channel, events: &mut Events) -> Result<(), String> {
+/// Echoes requests until the round ends; runs in all processes except 0.
+async fn echo(ch: &Channel, events: &mut Events) -> Result<(), String> {
     loop {
         let Some(event) = events.next().await else { return Err("the channel closed".to_owned()) };
         let Event::Message(m) = event else { continue };
         let (Some(bytes), Some(from)) = (m.bytes(), m.source()) else { continue };
         match bytes.first() {
-            Some(&ASKS) => {
+            Some(&ECHO) => {
                 let sent = ch.send(Message::unicast(from, bytes.clone())).await;
                 sent.map_err(|e| e.to_string())?;
             }
-            Some(&OVER) => return Ok(()),
+            Some(&END_OF_ROUND) => return Ok(()),
             _ => {}
         }
     }

@@ -1,10 +1,10 @@
-//! The parent of `rtt` and `rsvp`.
+//! The parent process of `rtt` and `rsvp`.
 
-use super::beside::Named;
-use super::load::{Calls, Figures, Order, Report};
+use super::baseline::Named;
+use super::load::{Calls, Figures, Instruction, Report};
 use super::result::{median, percentiles};
 use super::team::Team;
-use super::{beside, java, team};
+use super::{baseline, java, team};
 use crate::args::{CallArgs, Level, Peer};
 use crate::failure::Failure;
 use crate::output;
@@ -12,17 +12,17 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// What one round gave.
+/// The metrics of one round.
 struct Row {
     /// p50, p99, p99.9 and the maximum, in microseconds.
     latency_us: [f64; 4],
     calls: u64,
     wall_s: f64,
-    /// Processor time of all members for each call, in microseconds.
+    /// The CPU time of all members per call, in microseconds.
     cpu: f64,
 }
 
-/// Runs the command; without a level, calls go to one member.
+/// Runs `rsvp` at `level`, or `rtt` if there is no level.
 pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<(), Failure> {
     team::check(&a.team)?;
     let timeout_ms = a.team.timeout.as_millis() as u64;
@@ -47,11 +47,11 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
             (", floor", floor.as_mut(), &mut of_floor),
             (", java", java.as_mut(), &mut of_java),
         ];
-        for (who, team, rows) in all {
+        for (label, team, rows) in all {
             let Some(team) = team else { continue };
             let row = round(team, calls(a.count), a).await?;
             if !json {
-                output::line(&format!("round {number}{who}: {}", row.text()));
+                output::line(&format!("round {number}{label}: {}", row.text()));
             }
             rows.push(row);
         }
@@ -75,16 +75,17 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         [("latency_p50_us", |r| r.latency_us[0]), ("latency_p99_us", |r| r.latency_us[1])];
     let mut text =
         format!("median:  p50 {:.1} µs, p99 {:.1} µs", p50.unwrap_or(0.0), p99.unwrap_or(0.0));
-    text += &beside::compare(&mut result, "floor", &rows, &of_floor, &figures);
-    text += &beside::compare(&mut result, "java", &rows, &of_java, &figures);
+    text += &baseline::compare(&mut result, "floor", &rows, &of_floor, &figures);
+    text += &baseline::compare(&mut result, "java", &rows, &of_java, &figures);
     output::line(&if json { result.to_string() } else { text });
     Ok(())
 }
 
 async fn round(team: &mut Team, calls: Calls, a: &CallArgs) -> Result<Row, Failure> {
-    team.order(&Order::Call(calls)).await;
+    team.instruct(&Instruction::Call(calls)).await;
     let mut done: BTreeMap<usize, Figures> = BTreeMap::new();
-    // The caller gives up each call in time, and says so; this is for the case that it is gone.
+    // The caller times out and reports each call itself; this deadline covers an unresponsive
+    // caller.
     let longest = a.team.timeout * u32::try_from(calls.count).unwrap_or(u32::MAX).min(1_000);
     let end = Instant::now() + longest;
     while done.len() < team.processes.len() {

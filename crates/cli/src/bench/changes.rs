@@ -1,9 +1,10 @@
-//! The parent of `join` and `crash`: members go and come, and the others tell when they know.
+//! The parent process of `join` and `crash`: kills and starts members, and measures when the others
+//! install the new view.
 
 use super::load::{Report, clock};
 use super::result::median;
-use super::team::{READY_WITHIN, Team};
-use super::{beside, team};
+use super::team::{READY_TIMEOUT, Team};
+use super::{baseline, team};
 use crate::args::{ChangeArgs, Peer};
 use crate::failure::Failure;
 use crate::output;
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Which of the two is measured.
+/// The membership change that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Join,
@@ -27,29 +28,30 @@ impl Change {
     }
 }
 
-/// One member went, and another one came. Milliseconds.
+/// The timings of one crash and the following join, in milliseconds.
 struct Row {
     gone: (f64, f64),
     joined: f64,
     seen: f64,
 }
 
-/// One of the figures of a round.
+/// A function that extracts one metric from a round.
 type Figure = fn(&Row) -> f64;
 
-/// All rounds of a team that has nobody yet; and how long its first member took, alone.
+/// Populates an empty team and runs all rounds. Also returns the join time of the first member, in
+/// milliseconds.
 async fn rounds(
     mut team: Team,
     a: &ChangeArgs,
     change: Change,
     json: bool,
 ) -> Result<(f64, Vec<Row>), Failure> {
-    let alone = joined(&mut team, READY_WITHIN).await?.0;
+    let alone = joined(&mut team, READY_TIMEOUT).await?.0;
     for _ in 1..a.team.nodes {
-        joined(&mut team, READY_WITHIN).await?;
+        joined(&mut team, READY_TIMEOUT).await?;
     }
     if !json && change == Change::Join {
-        output::line(&format!("the first {}, alone: {alone:.1} ms", team.what));
+        output::line(&format!("the first {}, alone: {alone:.1} ms", team.label));
     }
     let mut rows = Vec::new();
     for number in 1..=a.rounds {
@@ -57,7 +59,7 @@ async fn rounds(
         let (joined, seen) = joined(&mut team, a.team.timeout).await?;
         let row = Row { gone, joined, seen };
         if !json {
-            output::line(&format!("round {number}, a {}: {}", team.what, row.text(change)));
+            output::line(&format!("round {number}, a {}: {}", team.label, row.text(change)));
         }
         rows.push(row);
     }
@@ -72,8 +74,8 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
         None => None,
     };
     let (alone, rows) = rounds(Team::new(&a.team, Peer::Watcher)?, a, change, json).await?;
-    let middle = |of: Figure| median(rows.iter().map(of).collect()).unwrap_or(0.0);
-    let most = |of: Figure| rows.iter().map(of).fold(0.0, f64::max);
+    let median_of = |of: Figure| median(rows.iter().map(of).collect()).unwrap_or(0.0);
+    let max_of = |of: Figure| rows.iter().map(of).fold(0.0, f64::max);
     let (first, last) = match change {
         Change::Join => (Row::joined as Figure, Row::seen as Figure),
         Change::Crash => (Row::gone_first as Figure, Row::gone_last as Figure),
@@ -84,37 +86,38 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
         "oldest": a.oldest, "first_member_ms": alone,
         "config": a.team.stack.config, "define": a.team.stack.define,
         "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
-        "median": {"first_ms": middle(first), "last_ms": middle(last), "alone_ms": alone},
-        "max": {"first_ms": most(first), "last_ms": most(last)},
+        "median": {"first_ms": median_of(first), "last_ms": median_of(last), "alone_ms": alone},
+        "max": {"first_ms": max_of(first), "last_ms": max_of(last)},
     });
     let mut of_java = String::new();
     if let Some((their_first, theirs)) = java {
-        of_java = beside::compare(&mut result, "java", &rows, &theirs, &[("last_ms", last)]);
-        beside::compare(&mut result, "java", &[alone], &[their_first], &[("alone_ms", |ms| *ms)]);
+        of_java = baseline::compare(&mut result, "java", &rows, &theirs, &[("last_ms", last)]);
+        baseline::compare(&mut result, "java", &[alone], &[their_first], &[("alone_ms", |ms| *ms)]);
     }
     if json {
         output::line(&result.to_string());
     } else {
         let (at, all) = match change {
             Change::Join => ("joined", "in all views"),
-            Change::Crash => ("first view without it", "at all"),
+            Change::Crash => ("first view change", "last"),
         };
         output::line(&format!(
             "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms{of_java}",
-            middle(first),
-            middle(last),
-            most(first),
-            most(last)
+            median_of(first),
+            median_of(last),
+            max_of(first),
+            max_of(last)
         ));
     }
     Ok(())
 }
 
-/// Starts a member; how long it took to join, and until all had it in their view.
-async fn joined(team: &mut Team, patience: Duration) -> Result<(f64, f64), Failure> {
+/// Starts a member. Returns its join time and the time until all members had the new view, in
+/// milliseconds.
+async fn joined(team: &mut Team, timeout: Duration) -> Result<(f64, f64), Failure> {
     let number = team.add()?;
     let size = team.processes.len();
-    let end = Instant::now() + patience;
+    let end = Instant::now() + timeout;
     let mut took = None;
     let mut seen = BTreeMap::new();
     while seen.len() < size || took.is_none() {
@@ -126,17 +129,18 @@ async fn joined(team: &mut Team, patience: Duration) -> Result<(f64, f64), Failu
             _ => {}
         }
     }
-    // The new member has its first view when connecting is done.
+    // The new member installs its first view when `connect` returns.
     let took = took.unwrap_or(0);
     let began = seen.get(&number).map_or(0, |at| at.saturating_sub(took));
     let last = seen.into_values().max().unwrap_or(0);
     Ok((millis(took), millis(last.saturating_sub(began))))
 }
 
-/// Kills a member; when the first and the last of the others knew.
+/// Kills a member. Returns the times until the first and the last survivor had the new view, in
+/// milliseconds.
 async fn killed(team: &mut Team, a: &ChangeArgs) -> Result<(f64, f64), Failure> {
-    let place = if a.oldest { 0 } else { team.processes.len() - 1 };
-    let mut victim = team.processes.remove(place);
+    let index = if a.oldest { 0 } else { team.processes.len() - 1 };
+    let mut victim = team.processes.remove(index);
     let size = team.processes.len();
     let began = clock();
     victim.kill()?;
@@ -158,22 +162,22 @@ fn millis(ns: u64) -> f64 {
 }
 
 impl Row {
-    /// From the kill to the view without it, at the first survivor that has it.
+    /// Returns the time from the kill until the first survivor installed the new view.
     fn gone_first(&self) -> f64 {
         self.gone.0
     }
 
-    /// The same at the last one.
+    /// Returns the time from the kill until the last survivor installed the new view.
     fn gone_last(&self) -> f64 {
         self.gone.1
     }
 
-    /// How long connecting took.
+    /// Returns the duration of `connect`.
     fn joined(&self) -> f64 {
         self.joined
     }
 
-    /// From the start of connecting to the last view with the new member.
+    /// Returns the time from the start of `connect` until the last member installed the new view.
     fn seen(&self) -> f64 {
         self.seen
     }
@@ -185,7 +189,7 @@ impl Row {
                 format!("joined in {:.1} ms, in all views after {:.1} ms", self.joined, self.seen)
             }
             Change::Crash => {
-                format!("first view without it after {first:.1} ms, at all after {last:.1} ms")
+                format!("first view change after {first:.1} ms, last after {last:.1} ms")
             }
         }
     }

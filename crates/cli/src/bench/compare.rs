@@ -1,11 +1,11 @@
-//! Two results of the same load side by side.
+//! `bench compare`: compares two results of the same workload.
 
 use crate::failure::Failure;
 use crate::output;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// What is compared: its name among the medians, and whether more is better.
+/// The compared medians: each name, and whether higher is better.
 const COMPARED: [(&str, bool); 13] = [
     ("msgs_per_s", true),
     ("cpu_us_per_delivery", false),
@@ -21,8 +21,8 @@ const COMPARED: [(&str, bool); 13] = [
     ("first_ms", false),
     ("last_ms", false),
 ];
-/// What makes it the same load.
-const LOAD: [&str; 14] = [
+/// The fields that must be equal for two results to be comparable.
+const LOAD: [&str; 17] = [
     "bench",
     "transport",
     "nodes",
@@ -37,13 +37,16 @@ const LOAD: [&str; 14] = [
     "reads",
     "copies",
     "oob",
+    "order",
+    "loss",
+    "slow_s",
 ];
 
 /// Runs the command.
 pub(super) fn run(before: &Path, after: &Path, tolerance: f64, json: bool) -> Result<u8, Failure> {
     let (old, new) = (read(before)?, read(after)?);
-    if let Some(what) = LOAD.iter().find(|what| old[**what] != new[**what]) {
-        let text = format!("not the same load: {what} is {} and {}", old[*what], new[*what]);
+    if let Some(field) = LOAD.iter().find(|field| old[**field] != new[**field]) {
+        let text = format!("the workloads differ: {field} is {} and {}", old[*field], new[*field]);
         return Err(Failure::usage(text));
     }
     let rows = rows(&old["median"], &new["median"], tolerance);
@@ -107,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn worse_means_slower_or_more_costly_than_the_tolerance() {
+    fn regression_beyond_tolerance_is_worse() {
         let old = json!({"msgs_per_s": 100.0, "cpu_us_per_delivery": 1.0});
         let worse = |new: Value| rows(&old, &new, 5.0).iter().map(|r| r.worse).collect::<Vec<_>>();
         assert_eq!(worse(json!({"msgs_per_s": 96.0, "cpu_us_per_delivery": 1.04})), [false, false]);

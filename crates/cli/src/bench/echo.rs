@@ -1,10 +1,11 @@
-//! The floor of `rtt` and `rsvp`: bare sockets, one thread a process, which waits for readiness and then reads.
-//! Process 0 has a connected socket for each of the others, writes to those that it calls, and reads their answers.
+//! The bare-socket baseline for `rtt` and `rsvp`. Each process has one thread, which polls for
+//! readiness and then reads. Process 0 has a connected socket to every other process, writes to
+//! those it calls, and reads their replies.
 
 use super::floor::wait;
-use super::load::{Calls, Figures, Order, Report, histogram, recorded};
+use super::load::{Calls, Figures, Instruction, Report, histogram, recorded};
 use super::machine;
-use super::process::tell;
+use super::process::send_report;
 use crate::args::{BenchMemberArgs, Transport};
 use socket2::{Domain, Socket, Type};
 use std::io;
@@ -13,7 +14,7 @@ use std::iter::{empty, once};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Runs the process until its parent goes.
+/// Runs the worker until its parent exits.
 pub(super) fn run(a: &BenchMemberArgs) -> io::Result<()> {
     let kind = if a.transport == Transport::Udp { Type::DGRAM } else { Type::STREAM };
     let own = Socket::new(Domain::IPV4, kind, None)?;
@@ -21,22 +22,24 @@ pub(super) fn run(a: &BenchMemberArgs) -> io::Result<()> {
     if kind == Type::STREAM {
         own.listen(1)?;
     }
-    tell(&Report::Ready { at: own.local_addr()?.as_socket() });
+    send_report(&Report::Ready { at: own.local_addr()?.as_socket() });
     let mut links = Vec::new();
     for line in io::stdin().lock().lines() {
         match serde_json::from_str(&line?)? {
-            Order::Peers { at } if a.index == 0 => {
+            Instruction::Peers { at } if a.index == 0 => {
                 links = at.iter().skip(1).map(|to| dial(kind, *to)).collect::<io::Result<_>>()?;
             }
-            Order::Peers { .. } => links = vec![accept(kind, &own)?],
-            Order::Call(calls) => tell(&Report::Done(take_part(a.index, calls, &links)?)),
-            Order::Go(_) | Order::Mix(_) => {}
+            Instruction::Peers { .. } => links = vec![accept(kind, &own)?],
+            Instruction::Call(calls) => {
+                send_report(&Report::Done(run_round(a.index, calls, &links)?))
+            }
+            Instruction::Go(_) | Instruction::Mix(_) => {}
         }
     }
     Ok(())
 }
 
-/// The first byte tells the other end who calls.
+/// Connects to `to` and sends one byte, from which the peer learns the caller's address.
 fn dial(kind: Type, to: SocketAddr) -> io::Result<Socket> {
     let mut link = Socket::new(Domain::IPV4, kind, None)?;
     link.connect(&to.into())?;
@@ -60,8 +63,8 @@ fn accept(kind: Type, own: &Socket) -> io::Result<Socket> {
     Ok(link)
 }
 
-fn take_part(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Figures> {
-    // A round trip concerns processes 0 and 1 alone.
+fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Figures> {
+    // A round trip involves only processes 0 and 1.
     let links = if calls.level.is_some() {
         links
     } else {

@@ -1,13 +1,14 @@
-//! Bare sockets: what the machine does without any protocol. The same messages in batches of the
-//! same size, copied in and copied out, one thread a process; no acknowledgements but what keeps the
-//! sender from overrunning a receiver, no ordering, nothing sent again.
+//! The bare-socket baseline for `mcast`: the machine's throughput without any protocol. It sends
+//! the same messages in batches of the same size, copies them in and out, and uses one thread per
+//! process. There is no ordering or retransmission, and acknowledgements serve only to keep a
+//! sender from overrunning a receiver.
 //!
-//! A batch is a row of messages, each behind a head of [`FRAME`] bytes: its length, the rest as long as
-//! the headers of a small message are.
+//! A batch is a sequence of messages. Each has a header of [`FRAME`] bytes: its length, padded to
+//! the size of the protocol headers of a small message.
 
-use super::load::{Figures, HEAD, Intake, Order, Report, Round, stamp, stamp_last};
+use super::load::{Figures, HEAD, Instruction, Intake, Report, Round, stamp, stamp_last};
 use super::machine;
-use super::process::tell;
+use super::process::send_report;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
 use std::io::BufRead;
@@ -15,56 +16,56 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-/// Before every message in a batch.
+/// Size of the header of each message in a batch, in bytes.
 pub(super) const FRAME: usize = 24;
-/// How large a batch may be: one datagram, or one call to write.
+/// Maximum size of a batch (one datagram or one write), in bytes.
 pub(super) const BATCH: usize = 60_000;
-/// How often progress is told.
-const TELL_EVERY: Duration = Duration::from_millis(500);
+/// Interval between progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Takes a message of the process with this number.
+/// A callback that receives the sender's index and a message.
 pub(super) type Take<'a> = dyn FnMut(usize, &[u8]) -> Result<(), String> + 'a;
 
-/// Sockets of one kind, connected with those of the others.
+/// A set of sockets connected to all other workers.
 pub(super) trait Bare {
-    /// Whether a batch may be sent now.
-    fn room(&self) -> bool;
-    /// Sends a batch to all, itself included.
+    /// Returns whether a batch may be sent now.
+    fn can_send(&self) -> bool;
+    /// Sends a batch to all workers, including this one.
     fn send(&mut self, batch: &[u8]) -> io::Result<()>;
-    /// Takes everything that is there. With `wait` it waits for a moment until there is something, or
-    /// room.
+    /// Receives all available messages. With `wait`, blocks briefly until there is input or
+    /// capacity to send.
     fn receive(&mut self, wait: bool, take: &mut Take<'_>) -> Result<(), String>;
-    /// What did not arrive so far.
+    /// Returns the number of losses detected so far.
     fn lost(&self) -> u64;
 }
 
-/// Obeys the parent until it goes.
+/// Follows the parent's instructions until it exits.
 pub(super) fn serve<B: Bare>(
     index: usize,
     at: Option<SocketAddr>,
     connect: impl FnOnce(&[SocketAddr]) -> io::Result<B>,
 ) -> Result<(), String> {
-    tell(&Report::Ready { at });
+    send_report(&Report::Ready { at });
     let mut connect = Some(connect);
     let mut bare = None;
     for line in io::stdin().lock().lines() {
         let line = line.map_err(|e| e.to_string())?;
         match serde_json::from_str(&line).map_err(|e| e.to_string())? {
-            Order::Peers { at } => {
-                let connect = connect.take().ok_or("told twice where the others are")?;
+            Instruction::Peers { at } => {
+                let connect = connect.take().ok_or("received peer addresses twice")?;
                 bare = Some(connect(&at).map_err(|e| e.to_string())?);
             }
-            Order::Call(_) | Order::Mix(_) => {}
-            Order::Go(round) => {
-                let bare = bare.as_mut().ok_or("not told where the others are")?;
-                tell(&Report::Done(take_part(index, round, bare)?));
+            Instruction::Call(_) | Instruction::Mix(_) => {}
+            Instruction::Go(round) => {
+                let bare = bare.as_mut().ok_or("round started before peer addresses")?;
+                send_report(&Report::Done(run_round(index, round, bare)?));
             }
         }
     }
     Ok(())
 }
 
-fn take_part<B: Bare>(index: usize, round: Round, bare: &mut B) -> Result<Figures, String> {
+fn run_round<B: Bare>(index: usize, round: Round, bare: &mut B) -> Result<Figures, String> {
     let (cpu, lost) = (machine::own_us(), bare.lost());
     let began = Instant::now();
     let end = began + Duration::from_millis(round.for_ms);
@@ -72,21 +73,21 @@ fn take_part<B: Bare>(index: usize, round: Round, bare: &mut B) -> Result<Figure
     let mut batch = Batches::new(round);
     let mut sending = index < round.senders;
     let mut out = vec![0; round.size.max(HEAD)];
-    let mut told = began;
+    let mut last_report = began;
     while sending || !intake.is_complete() {
-        while sending && bare.room() {
+        while sending && bare.can_send() {
             sending = batch.fill(end);
             bare.send(&batch.bytes).map_err(|e| e.to_string())?;
         }
         bare.receive(true, &mut |from, message| {
-            // A message is handed over as a copy.
-            let copy = out.get_mut(..message.len()).ok_or("a message that is too long")?;
+            // Copy the message, as delivery to an application would.
+            let copy = out.get_mut(..message.len()).ok_or("message too long")?;
             copy.copy_from_slice(message);
             intake.take(from, copy)
         })?;
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
-            tell(&Report::Progress { delivered: intake.delivered });
+        if last_report.elapsed() >= PROGRESS_INTERVAL {
+            last_report = Instant::now();
+            send_report(&Report::Progress { delivered: intake.delivered });
         }
     }
     Ok(Figures {
@@ -101,7 +102,7 @@ fn take_part<B: Bare>(index: usize, round: Round, bare: &mut B) -> Result<Figure
     })
 }
 
-/// Makes batches.
+/// Generates the batches of one round.
 struct Batches {
     round: Round,
     number: u64,
@@ -115,7 +116,7 @@ impl Batches {
         Self { round, number: 0, body, bytes: Vec::with_capacity(BATCH + FRAME + round.size) }
     }
 
-    /// The next batch; false if it is the last one.
+    /// Fills the next batch. Returns `false` if it is the last one.
     fn fill(&mut self, end: Instant) -> bool {
         self.bytes.clear();
         let over = match self.round.count {
@@ -143,7 +144,7 @@ impl Batches {
     }
 }
 
-/// Takes the whole messages of a row apart; how many bytes these were.
+/// Passes each complete message in `bytes` to `take`, and returns the number of bytes consumed.
 pub(super) fn split(
     bytes: &[u8],
     mut take: impl FnMut(&[u8]) -> Result<(), String>,
@@ -158,8 +159,8 @@ pub(super) fn split(
     Ok(at)
 }
 
-/// How many bytes are missing at least until the row that begins here has a whole message, or a head
-/// that tells.
+/// Returns the number of bytes needed to complete the first message in `bytes`, or its length field
+/// if that is incomplete.
 pub(super) fn missing(bytes: &[u8]) -> usize {
     match bytes.first_chunk::<4>() {
         Some(head) => FRAME + u32::from_be_bytes(*head) as usize - bytes.len(),
@@ -167,15 +168,15 @@ pub(super) fn missing(bytes: &[u8]) -> usize {
     }
 }
 
-/// Waits until one of `sockets` can be read, or one of `full` written; a moment at most.
+/// Waits up to 100 ms until one of `sockets` is readable or one of `full` is writable.
 pub(super) fn wait<'a, S: AsFd + 'a>(
     sockets: impl Iterator<Item = &'a S>,
     full: impl Iterator<Item = &'a S>,
 ) -> io::Result<()> {
     let read = sockets.map(|s| PollFd::new(s, PollFlags::IN));
     let mut all: Vec<_> = read.chain(full.map(|s| PollFd::new(s, PollFlags::OUT))).collect();
-    let moment = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-    match poll(&mut all, Some(&moment)) {
+    let timeout = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+    match poll(&mut all, Some(&timeout)) {
         Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
         Err(e) => Err(e.into()),
     }
@@ -186,16 +187,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_taken_apart_as_it_was_filled() {
+    fn batches_round_trip() {
         let round =
             Round { number: 1, senders: 1, size: 1000, for_ms: 0, count: Some(100), slow_us: 0 };
         let (mut batches, mut intake) = (Batches::new(round), Intake::new(round).expect("fits"));
-        let mut goes_on = true;
+        let mut more = true;
         let mut rest = Vec::new();
-        while goes_on {
-            goes_on = batches.fill(Instant::now());
+        while more {
+            more = batches.fill(Instant::now());
             assert!(batches.bytes.len() <= BATCH + FRAME + round.size);
-            // In pieces, as a stream brings them.
+            // Split the batch into chunks, as a TCP stream would.
             for piece in batches.bytes.chunks(777) {
                 rest.extend_from_slice(piece);
                 let taken = split(&rest, |m| intake.take(0, m)).expect("in order");

@@ -1,5 +1,5 @@
-//! The floor over TCP: a connection for each pair, one call to write for each batch and receiver. A
-//! batch is sent when the one before has left to everybody.
+//! The TCP baseline: one connection per pair of workers, and one write per batch and receiver. A
+//! batch is sent once the previous one has been written to all receivers.
 
 use super::floor;
 use super::floor::{BATCH, Bare, Take, split};
@@ -8,7 +8,7 @@ use std::io;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
-/// Runs the process until its parent goes.
+/// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let index = a.index;
     let work = tokio::task::spawn_blocking(move || {
@@ -23,7 +23,7 @@ struct Tcp {
     index: usize,
     peers: Vec<Peer>,
     batch: Vec<u8>,
-    /// Our own batch is not received yet.
+    /// Whether the current batch has been delivered locally.
     looped: bool,
     buffer: Vec<u8>,
 }
@@ -31,14 +31,14 @@ struct Tcp {
 struct Peer {
     index: usize,
     stream: TcpStream,
-    /// How much of the batch has left.
+    /// The number of bytes of the current batch that have been written.
     written: usize,
-    /// A message of which only the beginning is here.
+    /// A partially received message.
     rest: Vec<u8>,
 }
 
 impl Tcp {
-    /// Calls those before this one, and is called by those behind it.
+    /// Connects to the workers with lower indices and accepts those with higher ones.
     fn connect(index: usize, listener: &TcpListener, at: &[SocketAddr]) -> io::Result<Tcp> {
         let mut peers = Vec::new();
         for (other, at) in at.iter().enumerate().take(index) {
@@ -55,7 +55,7 @@ impl Tcp {
         Ok(Tcp { index, peers, batch: Vec::new(), looped: true, buffer: vec![0; 1 << 18] })
     }
 
-    /// Writes what the connections take.
+    /// Writes as much as the connections accept. Returns whether anything was written.
     fn write(&mut self) -> io::Result<bool> {
         let mut any = false;
         for peer in &mut self.peers {
@@ -81,16 +81,16 @@ impl Peer {
         Ok(Peer { index, stream, written: 0, rest: Vec::with_capacity(2 * BATCH) })
     }
 
-    /// Takes what is there, at most a buffer full, so that all have their turn.
+    /// Reads at most one buffer, for fairness between peers. Returns whether anything was read.
     fn receive(&mut self, buffer: &mut [u8], take: &mut Take<'_>) -> Result<bool, String> {
         let n = match self.stream.read(buffer) {
-            Ok(0) => return Err(format!("process {} is gone", self.index)),
+            Ok(0) => return Err(format!("process {} disconnected", self.index)),
             Ok(n) => n,
             Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(e) => return Err(e.to_string()),
         };
         let mut new = &buffer[..n];
-        // What began before is put together first; the rest is taken where it is.
+        // Complete the partial message first, then parse the remainder in place.
         while !self.rest.is_empty() && !new.is_empty() {
             let missing = floor::missing(&self.rest).min(new.len());
             let (head, tail) = new.split_at(missing);
@@ -107,7 +107,7 @@ impl Peer {
 }
 
 impl Bare for Tcp {
-    fn room(&self) -> bool {
+    fn can_send(&self) -> bool {
         self.looped && self.peers.iter().all(|p| p.written == self.batch.len())
     }
 

@@ -1,5 +1,5 @@
-//! The floor over UDP: a multicast datagram for each batch. Receivers tell the sender now and then how
-//! much they have taken, so that no socket overflows.
+//! The UDP baseline: one multicast datagram per batch. Receivers periodically acknowledge the bytes
+//! they have consumed, so that no socket buffer overflows.
 
 use super::floor;
 use super::floor::{BATCH, Bare, FRAME, Take, split};
@@ -9,14 +9,15 @@ use std::io;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 
-/// What is asked of the system for a receiving socket.
+/// Requested socket buffer size, in bytes.
 const BUFFER: usize = 4 << 20;
-/// The kernel counts a datagram at up to this many times its size.
+/// The kernel charges a datagram up to this multiple of its size against the buffer.
 const OVERHEAD: u64 = 3;
-/// Before the messages of a datagram: who sent it, and how many bytes it had sent before.
+/// Size of the datagram header in bytes. It holds the sender's index and its count of bytes sent so
+/// far.
 const HEAD: usize = 10;
 
-/// Runs the process until its parent goes.
+/// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (index, nodes, cluster) = (a.index, a.nodes, a.cluster.clone());
     let work = tokio::task::spawn_blocking(move || {
@@ -33,7 +34,7 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     work.await.map_err(|e| e.to_string())?
 }
 
-/// A group of this run's own: its number is at the end of the name of the cluster.
+/// Derives a multicast group for this run from the number at the end of the cluster name.
 fn group(cluster: &str) -> SocketAddrV4 {
     let run = cluster.rsplit('-').next().and_then(|n| n.parse::<u32>().ok()).unwrap_or(0);
     let [_, a, b, c] = run.to_be_bytes();
@@ -42,20 +43,20 @@ fn group(cluster: &str) -> SocketAddrV4 {
 
 struct Udp {
     index: usize,
-    /// Receives the multicasts, from all.
+    /// Receives the multicasts of all workers.
     all: UdpSocket,
-    /// Sends them, and receives what others say they have taken.
+    /// Sends multicasts, and sends and receives acknowledgements.
     own: UdpSocket,
     group: SocketAddrV4,
     peers: Vec<SocketAddr>,
-    /// How many bytes may be under way to a receiver.
+    /// The maximum number of unacknowledged bytes per receiver.
     window: u64,
     sent: u64,
-    /// What each one has taken of this process.
-    taken_of_us: Vec<u64>,
-    /// What was taken of each one, and what it was told.
-    taken: Vec<u64>,
-    told: Vec<u64>,
+    /// The number of this worker's bytes that each receiver has acknowledged.
+    acked_by_peer: Vec<u64>,
+    /// The number of bytes consumed from each sender, and the number last acknowledged to it.
+    consumed: Vec<u64>,
+    acked: Vec<u64>,
     lost: u64,
     datagram: Vec<u8>,
     buffer: Vec<u8>,
@@ -83,9 +84,9 @@ impl Udp {
             peers: Vec::new(),
             window: share.max(2 * BATCH as u64),
             sent: 0,
-            taken_of_us: vec![0; nodes],
-            taken: vec![0; nodes],
-            told: vec![0; nodes],
+            acked_by_peer: vec![0; nodes],
+            consumed: vec![0; nodes],
+            acked: vec![0; nodes],
             lost: 0,
             datagram: Vec::with_capacity(HEAD + BATCH + FRAME),
             buffer: vec![0; 1 << 16],
@@ -104,38 +105,38 @@ impl Udp {
             let datagram = &self.buffer[..n];
             let Some((head, messages)) = datagram.split_first_chunk::<HEAD>() else { continue };
             let (from, before) = read_head(head);
-            let Some(taken) = self.taken.get_mut(from) else { continue };
-            self.lost += u64::from(before != *taken);
-            *taken = before + messages.len() as u64;
+            let Some(consumed) = self.consumed.get_mut(from) else { continue };
+            self.lost += u64::from(before != *consumed);
+            *consumed = before + messages.len() as u64;
             split(messages, |m| take(from, m))?;
-            self.tell(from)?;
+            self.acknowledge(from)?;
         }
     }
 
-    /// Tells a sender what was taken, a few times for each window.
-    fn tell(&mut self, of: usize) -> Result<(), String> {
-        let taken = self.taken[of];
-        if taken - self.told[of] < self.window / 4 {
+    /// Acknowledges consumed bytes to sender `of`, once per quarter of a window.
+    fn acknowledge(&mut self, of: usize) -> Result<(), String> {
+        let consumed = self.consumed[of];
+        if consumed - self.acked[of] < self.window / 4 {
             return Ok(());
         }
-        self.told[of] = taken;
+        self.acked[of] = consumed;
         let Some(to) = self.peers.get(of) else { return Ok(()) };
-        let sent = self.own.send_to(&head(self.index, taken), to);
+        let sent = self.own.send_to(&head(self.index, consumed), to);
         sent.map(|_| ()).map_err(|e| e.to_string())
     }
 
     fn receive_own(&mut self) -> Result<bool, String> {
         let mut any = false;
         loop {
-            let mut told = [0; HEAD];
-            match self.own.recv(&mut told) {
+            let mut ack = [0; HEAD];
+            match self.own.recv(&mut ack) {
                 Ok(_) => any = true,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(any),
                 Err(e) => return Err(e.to_string()),
             }
-            let (by, taken) = read_head(&told);
-            if let Some(known) = self.taken_of_us.get_mut(by) {
-                *known = taken.max(*known);
+            let (by, consumed) = read_head(&ack);
+            if let Some(known) = self.acked_by_peer.get_mut(by) {
+                *known = consumed.max(*known);
             }
         }
     }
@@ -154,8 +155,8 @@ fn read_head(head: &[u8; HEAD]) -> (usize, u64) {
 }
 
 impl Bare for Udp {
-    fn room(&self) -> bool {
-        let slowest = self.taken_of_us.iter().min().copied().unwrap_or(0);
+    fn can_send(&self) -> bool {
+        let slowest = self.acked_by_peer.iter().min().copied().unwrap_or(0);
         self.sent - slowest < self.window
     }
 

@@ -1,7 +1,7 @@
-//! `idle`: members in this process, each with its thread, on a hub in place of a network.
+//! `bench idle`: runs members in this process, one thread each, over the in-process transport.
 
 use super::machine;
-use super::team::READY_WITHIN;
+use super::team::READY_TIMEOUT;
 use crate::args::IdleArgs;
 use crate::failure::Failure;
 use crate::output;
@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 /// Runs the command.
 pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {
     let began = Instant::now();
-    let late =
-        |_| Failure::run(format!("{} members have no common view after {READY_WITHIN:?}", a.nodes));
+    let late = |_| {
+        Failure::run(format!("{} members have no common view after {READY_TIMEOUT:?}", a.nodes))
+    };
     let members =
-        tokio::time::timeout(READY_WITHIN, form(usize::from(a.nodes))).await.map_err(late)??;
+        tokio::time::timeout(READY_TIMEOUT, form(usize::from(a.nodes))).await.map_err(late)??;
     let formed = began.elapsed().as_secs_f64() * 1e3;
     let (cpu, began) = (machine::own_us(), Instant::now());
     tokio::time::sleep(a.time).await;
@@ -30,13 +31,14 @@ pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {
         })
         .to_string(),
         false => format!(
-            "{n} members in one view after {formed:.0} ms; all of them at rest: {percent:.1} % of a processor, {memory:.0} MB"
+            "{n} members in one view after {formed:.0} ms; \
+             idle total: {percent:.1} % of a processor, {memory:.0} MB"
         ),
     });
     Ok(())
 }
 
-/// They join one after the other.
+/// Joins the members one at a time and waits until all have the full view.
 async fn form(nodes: usize) -> Result<Vec<Channel>, Failure> {
     let mut members = Vec::new();
     for n in 0..nodes {

@@ -1,10 +1,10 @@
-//! A member in a process of its own that calls methods of the others, and has them: `get` answers
-//! with a payload, `put` takes one. What is stored is not the point; both cost their messages.
+//! The worker process of `rpc`: a member that invokes and serves two methods. `get` returns a
+//! payload and `put` accepts one. Nothing is stored, since only the messaging cost is measured.
 
-use super::load::{Figures, Mix, Order, Report, histogram, recorded};
+use super::load::{Figures, Instruction, Mix, Report, histogram, recorded};
 use super::machine;
 use super::member::{await_members, builder};
-use super::process::{orders, tell};
+use super::process::{instructions, send_report};
 use crate::args::BenchMemberArgs;
 use bytes::Bytes;
 use rgroups::rpc::{CallOptions, Dispatcher};
@@ -15,26 +15,26 @@ use tokio::sync::watch;
 
 type Latencies = hdrhistogram::Histogram<u64>;
 
-/// Reads and writes; what they have taken.
-struct Taken {
+/// The latencies of reads and writes.
+struct Timings {
     reads: Latencies,
     writes: Latencies,
 }
 
-/// Runs the process until its parent goes.
+/// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (ch, mut events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
     let (value, stored) = watch::channel(Bytes::new());
     let rpc = dispatcher(&ch, stored);
-    let mut orders = orders();
+    let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
-    // Views and messages of no interest must not pile up.
+    // Drain the events so that they do not accumulate.
     tokio::spawn(async move { while events.next().await.is_some() {} });
-    tell(&Report::Ready { at: None });
-    while let Some(order) = orders.recv().await {
-        let Order::Mix(mix) = order else { continue };
+    send_report(&Report::Ready { at: None });
+    while let Some(instruction) = instructions.recv().await {
+        let Instruction::Mix(mix) = instruction else { continue };
         value.send_replace(vec![0; mix.size].into());
-        tell(&Report::Done(take_part(a.index, mix, &members, &rpc).await?));
+        send_report(&Report::Done(run_round(a.index, mix, &members, &rpc).await?));
     }
     let _ = ch.close().await;
     Ok(())
@@ -48,7 +48,7 @@ fn dispatcher(ch: &Channel, stored: watch::Receiver<Bytes>) -> Dispatcher {
         .build()
 }
 
-async fn take_part(
+async fn run_round(
     index: usize,
     mix: Mix,
     members: &[Address],
@@ -57,7 +57,7 @@ async fn take_part(
     let (cpu, began) = (machine::own_us(), Instant::now());
     let callers = if index < mix.clients { usize::from(mix.callers) } else { 0 };
     let end = began + Duration::from_millis(mix.for_ms);
-    let all = Arc::new(Mutex::new(Taken::new()?));
+    let all = Arc::new(Mutex::new(Timings::new()?));
     let start = |n| {
         let caller = Invoker { members: members.to_vec(), own: index, mix, rpc: rpc.clone() };
         tokio::spawn(caller.call_until(end, n, Arc::clone(&all)))
@@ -67,7 +67,7 @@ async fn take_part(
         caller.await.map_err(|e| e.to_string())??;
     }
     if callers == 0 {
-        // It answers meanwhile, which is to be counted too.
+        // Keep measuring while this member serves the others' calls.
         tokio::time::sleep_until(end.into()).await;
     }
     let all = all.lock().map_err(|e| e.to_string())?;
@@ -82,14 +82,14 @@ async fn take_part(
     })
 }
 
-impl Taken {
+impl Timings {
     fn new() -> Result<Self, String> {
-        let empty = || histogram().ok_or("no memory for latencies");
+        let empty = || histogram().ok_or("cannot allocate the latency histogram");
         Ok(Self { reads: empty()?, writes: empty()? })
     }
 }
 
-/// One of the callers of a process.
+/// One of the concurrent callers in a process.
 struct Invoker {
     members: Vec<Address>,
     own: usize,
@@ -98,12 +98,12 @@ struct Invoker {
 }
 
 impl Invoker {
-    /// Calls, waits for the end of the call, and calls again.
+    /// Makes calls one at a time until `end`.
     async fn call_until(
         self,
         end: Instant,
         number: usize,
-        taken: Arc<Mutex<Taken>>,
+        timings: Arc<Mutex<Timings>>,
     ) -> Result<(), String> {
         let Mix { reads, size, oob, timeout_ms, .. } = self.mix;
         let flags = if oob { Flags::OOB } else { Flags::empty() };
@@ -111,7 +111,8 @@ impl Invoker {
         let options = CallOptions { timeout, flags, ..CallOptions::default() };
         let (key, payload) = (Bytes::from_static(&[0; 8]), Bytes::from(vec![0; size]));
         let copies = self.copies();
-        // So that the callers of a process neither read at the same time nor at the same member.
+        // Stagger the callers, so that they do not all read at the same time or from the same
+        // member.
         let (mut share, mut to) = (number * 29 % 100, number);
         loop {
             let began = Instant::now();
@@ -127,15 +128,17 @@ impl Invoker {
             } else {
                 ("put", copies.clone(), payload.clone())
             };
-            let rows = self.rpc.call_bytes(to, method, args, options.clone()).await;
-            rows.and_then(|rows| rows.all_ok()).map_err(|e| format!("{method}: {e}"))?;
-            let mut taken = taken.lock().map_err(|e| e.to_string())?;
-            let all = if is_read { &mut taken.reads } else { &mut taken.writes };
+            let responses = self.rpc.call_bytes(to, method, args, options.clone()).await;
+            responses
+                .and_then(|responses| responses.all_ok())
+                .map_err(|e| format!("{method}: {e}"))?;
+            let mut timings = timings.lock().map_err(|e| e.to_string())?;
+            let all = if is_read { &mut timings.reads } else { &mut timings.writes };
             all.saturating_record(began.elapsed().as_nanos() as u64);
         }
     }
 
-    /// The members that a write calls.
+    /// Returns the members that a write calls.
     fn copies(&self) -> Vec<Address> {
         let n = self.members.len();
         (1..=self.mix.copies).map(|i| self.members[(self.own + i) % n]).collect()

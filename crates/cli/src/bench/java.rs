@@ -1,23 +1,23 @@
-//! Members of JGroups that take part in the same rounds: `Bench.java`, run from its source by the `java` of this
-//! machine, with the stack files that come with JGroups.
+//! Runs the same rounds on JGroups members: the local `java` runs `Bench.java` from source, with
+//! the stack files shipped with JGroups.
 
-use super::process::Shape;
+use super::process::TeamSpec;
 use crate::args::{MulticastOrder, Transport};
 use crate::failure::Failure;
 use std::io::Write;
 use std::path::PathBuf;
 use tokio::process::Command;
 
-/// Where the classes of JGroups are.
+/// The environment variable that holds the JGroups class path.
 const CLASS_PATH: &str = "RGROUPS_JGROUPS_CP";
 const SOURCE: &str = include_str!("java/Bench.java");
-/// What one member may use; as much as it needs, and no collection for lack of memory.
+/// The heap limit per member, large enough that memory pressure does not force garbage collection.
 const HEAP: &str = "-Xmx1g";
 
-/// A JVM is at its speed after this time (the compiler of hot code takes a third of the processor before).
+/// The time a JVM needs to reach full speed. Until then, the JIT compiler uses a third of the CPU.
 pub(super) const WARM_UP: std::time::Duration = std::time::Duration::from_secs(25);
 
-/// The class path, or what to do without one.
+/// Returns the JGroups class path.
 fn class_path() -> Result<String, Failure> {
     std::env::var(CLASS_PATH).map_err(|_| {
         Failure::usage(format!("--peer java: {CLASS_PATH} is not set"))
@@ -25,10 +25,10 @@ fn class_path() -> Result<String, Failure> {
     })
 }
 
-/// How member `number` is started.
-pub(super) fn command(number: usize, shape: &Shape) -> Result<Command, Failure> {
+/// Returns the command that starts member `number`.
+pub(super) fn command(number: usize, spec: &TeamSpec) -> Result<Command, Failure> {
     let failed = |e: std::io::Error| Failure::run(format!("cannot write Bench.java: {e}"));
-    // One for each: another member may be reading its own while this one is written.
+    // Each member gets its own file, because another may be reading while this one is written.
     let folder = folder().join(number.to_string());
     std::fs::create_dir_all(&folder).map_err(failed)?;
     let source = folder.join("Bench.java");
@@ -38,29 +38,31 @@ pub(super) fn command(number: usize, shape: &Shape) -> Result<Command, Failure> 
     let mut java = Command::new("java");
     java.args([HEAP, "-Djava.net.preferIPv4Stack=true", "-Djgroups.bind_addr=127.0.0.1"]);
     java.arg("-Djava.util.logging.SimpleFormatter.format=%4$s %5$s%6$s%n");
-    java.arg(format!("-Dbench.role={:?}", shape.role));
-    // With its default queue it drops most of a flood of small messages, and does not get to the end.
+    java.arg(format!("-Dbench.role={:?}", spec.role));
+    // With the default bundler queue, JGroups drops most of a flood of small messages and never
+    // finishes.
     java.arg("-Djgroups.bundler.capacity=64k");
-    let port = match shape.transport {
+    let port = match spec.transport {
         Transport::Udp => {
-            // Apart from our own members, and from whoever else uses the file's group here.
+            // Avoid the rgroups members and other users of the stack file's multicast group on this
+            // machine.
             let group = 31_000 + std::process::id() % 10_000;
             java.arg(format!("-Djgroups.udp.mcast_port={group}"));
             0
         }
         Transport::Tcp | Transport::Inproc => {
             let at = |a: &std::net::SocketAddr| format!("127.0.0.1[{}]", a.port());
-            let all: Vec<String> = shape.hosts.iter().map(at).collect();
+            let all: Vec<String> = spec.hosts.iter().map(at).collect();
             java.arg(format!("-Djgroups.tcpping.initial_hosts={}", all.join(",")));
             java.arg("-Djgroups.tcp.port_range=0");
-            shape.hosts.get(number).or(shape.hosts.first()).map_or(0, std::net::SocketAddr::port)
+            spec.hosts.get(number).or(spec.hosts.first()).map_or(0, std::net::SocketAddr::port)
         }
     };
     java.args(["-cp", &class_path()?]).arg(&source);
-    java.arg(format!("{}.xml", shape.transport.name()));
-    java.args([&number.to_string(), &shape.nodes.to_string()]);
-    java.arg(format!("{}-java", shape.cluster)).arg(port.to_string());
-    if shape.order != MulticastOrder::Fifo {
+    java.arg(format!("{}.xml", spec.transport.name()));
+    java.args([&number.to_string(), &spec.nodes.to_string()]);
+    java.arg(format!("{}-java", spec.cluster)).arg(port.to_string());
+    if spec.order != MulticastOrder::Fifo {
         java.arg("SEQUENCER");
     }
     Ok(java)
@@ -70,8 +72,8 @@ fn folder() -> PathBuf {
     std::env::temp_dir().join(format!("rgroups-bench-{}", std::process::id()))
 }
 
-/// Removes what [`command`] has written.
+/// Removes the files written by [`command`].
 pub(super) fn clean_up() {
-    // If it is not there, nothing was written.
+    // The directory does not exist if no Java member was started.
     let _ = std::fs::remove_dir_all(folder());
 }

@@ -1,159 +1,160 @@
-//! The messages of a measurement, and what is told about a round.
+//! The benchmark payloads, and the instructions and reports exchanged with the worker processes.
 //!
-//! A message begins with 16 bytes: its kind and round, its number, and for one in
-//! [`STAMP_EVERY`] when it was sent. After its last message a sender sends one more that says how
-//! many there were. Numbers of one sender must come in order and without a gap. The length of every message
-//! is checked, and all of the content of those that have a time.
+//! A message starts with 16 bytes: a last-message flag, the round, the sequence number and, in one
+//! of every [`STAMP_EVERY`] messages, the send time. After its data, each sender sends a final
+//! message with the number of messages it sent. A sender's messages must arrive in order and
+//! without gaps. Receivers verify the length of every message and the full contents of timestamped
+//! ones.
 
 use crate::args::Level;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The first bytes of every message.
+/// Length of the header of every message, in bytes.
 pub(super) const HEAD: usize = 16;
-/// Reading the clock for every message would be a part of what is measured.
+/// Sampling interval for timestamps; reading the clock for every message would distort the result.
 const STAMP_EVERY: u64 = 64;
-/// Marks the last message of a sender; its number is how many came before.
+/// Marks a sender's final message, whose sequence number is the count of preceding messages.
 const LAST: u64 = 1 << 63;
 const ROUND_SHIFT: u32 = 48;
 const NUMBER: u64 = (1 << ROUND_SHIFT) - 1;
 
-/// What all processes do in a round.
+/// The parameters of one multicast round.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Round {
-    /// Which one; at most 2^15.
+    /// The round number; must fit in 15 bits.
     pub(super) number: u16,
-    /// The first so many processes send.
+    /// The number of senders, which are the processes with the lowest indices.
     pub(super) senders: usize,
-    /// Bytes of a message.
+    /// The message size, in bytes.
     pub(super) size: usize,
-    /// How long.
+    /// The time to send for, in milliseconds.
     pub(super) for_ms: u64,
-    /// So many messages instead, if given.
+    /// The number of messages per sender; overrides `for_ms`.
     pub(super) count: Option<u64>,
-    /// The last process pauses so long after each batch that it takes.
+    /// The time for which the last process sleeps after each received batch, in microseconds.
     #[serde(default)]
     pub(super) slow_us: u64,
 }
 
-/// What a process is told.
+/// An instruction from the parent to a worker process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
-pub(super) enum Order {
-    /// Where the others are, in order (bare sockets only).
+pub(super) enum Instruction {
+    /// The addresses of all processes, by index (bare sockets only).
     Peers { at: Vec<SocketAddr> },
-    /// Begin.
+    /// Start a multicast round.
     Go(Round),
-    /// Begin to call, or to answer.
+    /// Start a round of sequential calls.
     Call(Calls),
-    /// Begin to call methods.
+    /// Start an RPC round.
     Mix(Mix),
 }
 
-/// Calls of methods by the callers of some processes.
+/// The parameters of one RPC round.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Mix {
-    /// The first so many processes call.
+    /// The number of calling processes, which are those with the lowest indices.
     pub(super) clients: usize,
-    /// Callers of each.
+    /// The number of concurrent callers per process.
     pub(super) callers: u16,
-    /// Reads among 100 calls.
+    /// The percentage of calls that are reads.
     pub(super) reads: u8,
-    /// Members that a write calls.
+    /// The number of members that a write calls.
     pub(super) copies: usize,
-    /// Bytes of the payload.
+    /// The payload size, in bytes.
     pub(super) size: usize,
-    /// Out of band.
+    /// Whether calls are sent out of band.
     pub(super) oob: bool,
-    /// How long.
+    /// The duration of the round, in milliseconds.
     pub(super) for_ms: u64,
-    /// The deadline of a call.
+    /// The timeout of each call, in milliseconds.
     pub(super) timeout_ms: u64,
 }
 
-/// Calls of process 0, one after the other.
+/// The parameters of a round of sequential calls made by process 0.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Calls {
-    /// A multicast that all have acknowledged at this level; `None`: a message to process 1, and its
-    /// answer.
+    /// The acknowledgement level of a synchronous multicast, or `None` for a unicast round trip to
+    /// process 1.
     pub(super) level: Option<Level>,
-    /// How many.
+    /// The number of calls.
     pub(super) count: u64,
-    /// Bytes of a message.
+    /// The message size, in bytes.
     pub(super) size: usize,
-    /// An answer may take so long.
+    /// The timeout of each call, in milliseconds.
     pub(super) timeout_ms: u64,
 }
 
-/// What a process tells.
+/// A report from a worker process to the parent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "lowercase")]
 pub(super) enum Report {
-    /// It can begin; where it receives (bare sockets only).
+    /// The process is ready. Bare sockets include their address.
     Ready { at: Option<SocketAddr> },
-    /// It is in the group, and connecting took this long.
+    /// The process joined the group, which took `took_us` microseconds.
     Joined { took_us: u64 },
-    /// It has a view of so many members, since this time of the clock that all share.
+    /// The process installed a view of this size at time `at`, as returned by [`clock`].
     View { members: usize, at: u64 },
-    /// So many messages were received since the round began.
+    /// The number of messages received so far in this round.
     Progress { delivered: u64 },
-    /// It has everything.
+    /// The process completed the round.
     Done(Figures),
-    /// It cannot go on.
+    /// The process failed.
     Failed { reason: String },
-    /// It is gone.
+    /// The process exited.
     Ended,
 }
 
-/// One process in one round.
+/// The measurements of one process in one round.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Figures {
-    /// Messages received, its own included; calls that have ended.
+    /// The number of messages received, including loopback, or of calls completed.
     pub(super) delivered: u64,
-    /// Their bytes.
+    /// The number of bytes received.
     pub(super) bytes: u64,
-    /// Stands for the order in which the messages of all senders were received.
+    /// A hash of the order in which messages from all senders were received.
     #[serde(default)]
     pub(super) order: u64,
-    /// From the beginning to the last message.
+    /// The time from the start of the round to the last message, in microseconds.
     pub(super) wall_us: u64,
-    /// Processor time of the process.
+    /// The CPU time of the process, in microseconds.
     pub(super) cpu_us: u64,
-    /// The largest memory of the process so far.
+    /// The peak resident memory of the process so far, in kB.
     pub(super) peak_kb: u64,
-    /// Sending to receiving, in nanoseconds: value, how often.
+    /// The latency histogram, as pairs of nanoseconds and count.
     pub(super) latency: Vec<(u64, u64)>,
-    /// The same of calls that write.
+    /// The latency histogram of RPC writes.
     #[serde(default)]
     pub(super) writes: Vec<(u64, u64)>,
-    /// Messages sent again.
+    /// The number of retransmitted messages.
     pub(super) retransmitted: u64,
-    /// Datagrams sent.
+    /// The number of datagrams sent.
     pub(super) datagrams_sent: u64,
-    /// How long a sender waited for credit.
+    /// The time spent blocked on credit, in milliseconds.
     pub(super) blocked_ms: u64,
-    /// Turns of the loop of the member.
+    /// The number of turns of the member's event loop.
     pub(super) turns: u64,
-    /// Its waits for sockets, reads and writes.
+    /// The number of socket polls, reads and writes.
     #[serde(default)]
     pub(super) system_calls: u64,
-    /// Datagrams of bare sockets that did not arrive.
+    /// The number of datagrams lost (bare sockets only).
     pub(super) lost: u64,
 }
 
-/// From a nanosecond to an hour, with three digits.
+/// Creates a histogram for 1 ns to 1 h, with three significant digits.
 pub(super) fn histogram() -> Option<hdrhistogram::Histogram<u64>> {
     hdrhistogram::Histogram::new_with_bounds(1, 3_600_000_000_000, 3).ok()
 }
 
-/// What a histogram has: value, how often.
+/// Returns the contents of a histogram as pairs of value and count.
 pub(super) fn recorded(all: &hdrhistogram::Histogram<u64>) -> Vec<(u64, u64)> {
     let values = all.iter_recorded();
     values.map(|v| (v.value_iterated_to(), v.count_since_last_iteration())).collect()
 }
 
-/// Nanoseconds of the clock that all processes of the machine share.
+/// Returns the system time in nanoseconds, which is comparable across processes on this machine.
 pub(super) fn clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
 }
@@ -168,7 +169,7 @@ pub(super) fn stamp(message: &mut [u8], round: u16, number: u64) {
     write(message, u64::from(round) << ROUND_SHIFT | number, sent);
 }
 
-/// The byte at this place of a message that has a time.
+/// Returns the expected byte at offset `at` of a timestamped message.
 fn content(number: u64, at: usize) -> u8 {
     ((number / STAMP_EVERY) as u8).wrapping_add(at as u8)
 }
@@ -178,7 +179,7 @@ fn is_intact(message: &[u8], number: u64) -> bool {
     bytes.fold(0, |wrong, (i, b)| wrong | b ^ content(number, HEAD + i)) == 0
 }
 
-/// Writes the message behind `count` others.
+/// Writes the final message, which follows `count` data messages.
 pub(super) fn stamp_last(head: &mut [u8], round: u16, count: u64) {
     write(head, LAST | u64::from(round) << ROUND_SHIFT | count, 0);
 }
@@ -188,14 +189,14 @@ fn write(head: &mut [u8], first: u64, second: u64) {
     head[8..HEAD].copy_from_slice(&second.to_be_bytes());
 }
 
-/// What has been received of one sender.
+/// The receive state for one sender.
 #[derive(Clone, Copy, Debug, Default)]
 struct Stream {
     next: u64,
     over: bool,
 }
 
-/// Checks and counts what comes in a round.
+/// Verifies and counts the messages received in a round.
 #[derive(Debug)]
 pub(super) struct Intake {
     round: Round,
@@ -209,27 +210,33 @@ pub(super) struct Intake {
 
 impl Intake {
     pub(super) fn new(round: Round) -> Result<Self, String> {
-        let latency = histogram().ok_or("no memory for latencies")?;
+        let latency = histogram().ok_or("cannot allocate the latency histogram")?;
         let streams = vec![Stream::default(); round.senders];
         Ok(Self { round, streams, over: 0, delivered: 0, bytes: 0, order: 0, latency })
     }
 
-    /// A message of the sender with this index.
+    /// Verifies and records a message from the sender with index `from`.
     pub(super) fn take(&mut self, from: usize, message: &[u8]) -> Result<(), String> {
         let Some((first, rest)) = message.split_first_chunk::<8>() else {
-            return Err(format!("a message of {} bytes", message.len()));
+            return Err(format!("message too short: {} bytes", message.len()));
         };
         let first = u64::from_be_bytes(*first);
         let round = ((first & !LAST) >> ROUND_SHIFT) as u16;
         if round != self.round.number {
-            return Err(format!("a message of round {round} in round {}", self.round.number));
+            return Err(format!(
+                "message from round {round} received in round {}",
+                self.round.number
+            ));
         }
         let Some(stream) = self.streams.get_mut(from) else {
-            return Err(format!("process {from} does not send"));
+            return Err(format!("message from process {from}, which is not a sender"));
         };
         let number = first & NUMBER;
         if number != stream.next || stream.over {
-            return Err(format!("message {number} of process {from} instead of {}", stream.next));
+            return Err(format!(
+                "got message {number} from process {from}, expected {}",
+                stream.next
+            ));
         }
         if first & LAST != 0 {
             stream.over = true;
@@ -237,13 +244,14 @@ impl Intake {
             return Ok(());
         }
         stream.next += 1;
-        // Numbers come one after the other, so the senders say it all.
+        // Each sender's messages are in sequence, so the order of the senders determines the total
+        // order.
         self.order = (self.order ^ (from as u64 + 1)).wrapping_mul(0x0000_0100_0000_01b3);
         self.delivered += 1;
         self.bytes += message.len() as u64;
         let sent = rest.first_chunk::<8>().map_or(0, |b| u64::from_be_bytes(*b));
         if message.len() != self.round.size || sent != 0 && !is_intact(message, number) {
-            return Err(format!("message {number} of process {from} is not what was sent"));
+            return Err(format!("message {number} from process {from} is corrupt"));
         }
         if sent != 0 {
             self.latency.saturating_record(clock().saturating_sub(sent).max(1));
@@ -251,7 +259,7 @@ impl Intake {
         Ok(())
     }
 
-    /// Everything of every sender is there.
+    /// Returns whether all messages from all senders have arrived.
     pub(super) fn is_complete(&self) -> bool {
         self.over == self.streams.len()
     }
@@ -281,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_is_complete_when_every_sender_has_ended() {
+    fn round_completes_when_all_senders_finish() {
         let mut intake = Intake::new(ROUND).expect("fits");
         for from in 0..2 {
             for number in 0..2 {
@@ -296,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_messages_of_several_senders_is_told_by_one_number() {
+    fn order_hash_identifies_the_interleaving() {
         let order = |senders: [usize; 4]| {
             let mut intake = Intake::new(ROUND).expect("fits");
             let mut next = [0; 2];
@@ -311,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_byte_and_another_length_are_noticed() {
+    fn corruption_and_wrong_length_are_detected() {
         let mut m = [0; 40];
         stamp(&mut m, 3, 0);
         let take = |m: &[u8]| Intake::new(Round { size: 40, ..ROUND }).expect("fits").take(0, m);
@@ -321,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_doubled_or_of_another_round_is_noticed() {
+    fn gaps_duplicates_and_wrong_rounds_are_detected() {
         let mut intake = Intake::new(ROUND).expect("fits");
         intake.take(0, &message(3, 0)).expect("in order");
         let wrong =

@@ -1,12 +1,12 @@
-//! What the operating system tells: processor time, memory, datagrams that it dropped.
+//! OS statistics: CPU time, memory and dropped datagrams.
 
 use std::fs;
 use std::time::Duration;
 
-/// `/proc` counts processor time in hundredths of a second.
+/// `/proc` counts CPU time in hundredths of a second.
 const TICK_US: u64 = 10_000;
 
-/// Processor time that the whole machine was busy so far, in microseconds.
+/// Returns the cumulative busy CPU time of the whole machine, in microseconds.
 pub(super) fn busy_us() -> Option<u64> {
     let text = fs::read_to_string("/proc/stat").ok()?;
     let fields: Vec<u64> = numbers(text.lines().next()?.strip_prefix("cpu")?);
@@ -15,20 +15,20 @@ pub(super) fn busy_us() -> Option<u64> {
     Some(busy * TICK_US)
 }
 
-/// Waits, for five seconds at most, until the machine has nothing to do: after its round a JVM goes on
-/// compiling and collecting, which would count against whoever comes next.
+/// Waits up to five seconds for the machine to become idle. A JVM keeps compiling and collecting
+/// garbage after its round, which would distort the next measurement.
 pub(super) async fn quiet() {
-    const LOOK: Duration = Duration::from_millis(100);
+    const SAMPLE: Duration = Duration::from_millis(100);
     for _ in 0..50 {
         let before = busy_us();
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(SAMPLE).await;
         if busy_us().zip(before).is_none_or(|(now, then)| now - then <= TICK_US) {
             return;
         }
     }
 }
 
-/// Processor time of this process so far, in microseconds.
+/// Returns the cumulative CPU time of this process, in microseconds.
 pub(super) fn own_us() -> u64 {
     let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The name of the program is in parentheses and may contain anything.
@@ -38,14 +38,14 @@ pub(super) fn own_us() -> u64 {
     (ticks(11) + ticks(12)) * TICK_US
 }
 
-/// The largest memory of this process so far, in kB.
+/// Returns the peak resident memory of this process, in kB.
 pub(super) fn peak_kb() -> u64 {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = text.lines().find_map(|l| l.strip_prefix("VmHWM:"));
     line.and_then(|l| numbers(l).first().copied()).unwrap_or(0)
 }
 
-/// Datagrams of the whole machine that found no room in their socket so far.
+/// Returns the machine's cumulative count of datagrams dropped because a receive buffer was full.
 pub(super) fn dropped_by_sockets() -> u64 {
     let text = fs::read_to_string("/proc/net/snmp").unwrap_or_default();
     let mut udp = text.lines().filter_map(|l| l.strip_prefix("Udp:"));
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn linux_tells_all_of_it() {
+    fn linux_reports_cpu_and_memory() {
         assert!(busy_us().expect("/proc/stat") > 0);
         assert!(peak_kb() > 100, "{}", peak_kb());
         let before = own_us();

@@ -1,6 +1,6 @@
-//! The parent of `mcast`: begins rounds, and puts the figures together.
+//! The parent process of `mcast`: starts the rounds and aggregates the results.
 
-use super::load::{Figures, Order, Report, Round};
+use super::load::{Figures, Instruction, Report, Round};
 use super::result::{Measured, Outcome};
 use super::team::Team;
 use super::{java, machine, team};
@@ -18,12 +18,12 @@ pub(super) async fn run(a: &McastArgs, json: bool) -> Result<(), Failure> {
     measure(&McastArgs { team, ..a.clone() }, "mcast", Peer::Member, json).await
 }
 
-/// Runs `udp` or `tcp`: bare sockets and nobody else.
+/// Runs `udp` or `tcp`, which measure only bare sockets.
 pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Result<(), Failure> {
     let ordered = a.order != MulticastOrder::default();
     if a.floor || a.peer.is_some() || a.team.loss > 0.0 || !a.slow.is_zero() || ordered {
-        let no = "bare sockets have no --floor, --peer, --loss, --slow or --order";
-        return Err(Failure::usage(no));
+        let message = "bare sockets do not support --floor, --peer, --loss, --slow or --order";
+        return Err(Failure::usage(message));
     }
     let team = TeamArgs { transport, ..a.team.clone() };
     let a = McastArgs { team, ..a.clone() };
@@ -52,16 +52,17 @@ async fn measure(a: &McastArgs, bench: &str, peer: Peer, json: bool) -> Result<(
             slow_us: a.slow.as_micros() as u64,
         };
         let warm_java = Round { for_ms: java::WARM_UP.as_millis() as u64, ..round };
-        let patience = a.team.timeout;
+        let timeout = a.team.timeout;
         if warm_up && a.warm_up.is_zero() {
             continue;
         }
-        let ours = take_part(&mut members, round, patience).await?;
+        let ours = run_round(&mut members, round, timeout).await?;
         if a.order != MulticastOrder::Fifo {
-            one_order(&ours)?;
+            check_total_order(&ours)?;
         }
-        let bare = also(&mut floor, round, patience).await?;
-        let theirs = also(&mut java, if warm_up { warm_java } else { round }, patience).await?;
+        let bare = run_baseline(&mut floor, round, timeout).await?;
+        let theirs =
+            run_baseline(&mut java, if warm_up { warm_java } else { round }, timeout).await?;
         if !warm_up {
             outcome.add(&ours, bare.as_ref(), theirs.as_ref());
             if !json {
@@ -76,20 +77,20 @@ async fn measure(a: &McastArgs, bench: &str, peer: Peer, json: bool) -> Result<(
     Ok(())
 }
 
-/// The round of those who take part too, if there are any.
-async fn also(
+/// Runs the round on a baseline team, if there is one.
+async fn run_baseline(
     team: &mut Option<Team>,
     round: Round,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Option<Measured>, Failure> {
     match team {
-        Some(team) => Ok(Some(take_part(team, round, patience).await?)),
+        Some(team) => Ok(Some(run_round(team, round, timeout).await?)),
         None => Ok(None),
     }
 }
 
 /// Fails unless every member received all messages in the same order.
-fn one_order(round: &Measured) -> Result<(), Failure> {
+fn check_total_order(round: &Measured) -> Result<(), Failure> {
     let mut orders = round.figures.iter().map(|f| f.order);
     let first = orders.next();
     match orders.all(|o| Some(o) == first) {
@@ -98,14 +99,14 @@ fn one_order(round: &Measured) -> Result<(), Failure> {
     }
 }
 
-/// One round of all processes. Fails if for `patience` nothing comes from those that are not done.
-async fn take_part(team: &mut Team, round: Round, patience: Duration) -> Result<Measured, Failure> {
+/// Runs one round on all workers. Fails if the unfinished workers make no progress for `timeout`.
+async fn run_round(team: &mut Team, round: Round, timeout: Duration) -> Result<Measured, Failure> {
     let dropped = machine::dropped_by_sockets();
     let busy = machine::busy_us();
-    team.order(&Order::Go(round)).await;
+    team.instruct(&Instruction::Go(round)).await;
     let mut done: BTreeMap<usize, Figures> = BTreeMap::new();
     let mut delivered = BTreeMap::new();
-    let mut end = Instant::now() + patience;
+    let mut end = Instant::now() + timeout;
     while done.len() < team.processes.len() {
         let (index, report) = team.next(end, &done).await.map_err(|f| {
             let counts: Vec<String> = delivered.values().map(u64::to_string).collect();
@@ -114,14 +115,14 @@ async fn take_part(team: &mut Team, round: Round, patience: Duration) -> Result<
         match report {
             Report::Done(figures) => {
                 done.insert(index, figures);
-                end = Instant::now() + patience;
+                end = Instant::now() + timeout;
             }
             Report::Progress { delivered: n } => {
-                // The same number again is no progress.
+                // An unchanged count is not progress.
                 if delivered.insert(index, n) != Some(n) {
-                    end = Instant::now() + patience;
+                    end = Instant::now() + timeout;
                 }
-                show(team.what, round, &delivered);
+                show(team.label, round, &delivered);
             }
             _ => {}
         }
@@ -132,9 +133,9 @@ async fn take_part(team: &mut Team, round: Round, patience: Duration) -> Result<
     Ok(Measured { figures: done.into_values().collect(), busy_us: busy, dropped })
 }
 
-fn show(what: &str, round: Round, delivered: &BTreeMap<usize, u64>) {
+fn show(label: &str, round: Round, delivered: &BTreeMap<usize, u64>) {
     if std::io::stderr().is_terminal() {
         let sum: u64 = delivered.values().sum();
-        anstream::eprint!("\r{what} round {}: {sum} received\x1b[K\r", round.number);
+        anstream::eprint!("\r{label} round {}: {sum} received\x1b[K\r", round.number);
     }
 }

@@ -1,9 +1,9 @@
-//! A member of a group in a process of its own: joins, waits for the others, and then sends and
-//! receives rounds.
+//! The worker process of `mcast`: a member that joins, waits for the others, then sends and
+//! receives multicasts in rounds.
 
-use super::load::{Figures, Intake, Order, Report, Round, stamp, stamp_last};
+use super::load::{Figures, Instruction, Intake, Report, Round, stamp, stamp_last};
 use super::machine;
-use super::process::{orders, tell};
+use super::process::{instructions, send_report};
 use super::team::in_order;
 use crate::args::{BenchMemberArgs, Transport};
 use crate::{join, members};
@@ -11,49 +11,49 @@ use bytes::{Bytes, BytesMut};
 use rgroups::{Address, Channel, ChannelBuilder, Config, ConfigError, Event, Events, Message};
 use std::time::{Duration, Instant};
 
-/// Events taken at once.
+/// Maximum number of events consumed at a time.
 const BATCH: usize = 512;
-/// Messages are cut from buffers of about this size, so that there is no allocation for each.
+/// Size in bytes of the buffers from which payloads are split, to avoid an allocation per message.
 const SLAB: usize = 256 * 1024;
-/// How often progress is told.
-const TELL_EVERY: Duration = Duration::from_millis(500);
-/// After so many messages a sender looks at the clock.
-const LOOK_EVERY: u64 = 64;
+/// Interval between progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of messages that a sender sends between checks of the deadline.
+const DEADLINE_CHECK_EVERY: u64 = 64;
 
-/// The counters of the stack that count messages sent again.
-const SENT_AGAIN: [&str; 2] = ["retransmissions", "num_xmits"];
+/// The stack counters that count retransmissions.
+const RETRANSMIT_COUNTERS: [&str; 2] = ["retransmissions", "num_xmits"];
 
-/// Runs the process until its parent goes.
+/// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (ch, mut events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
-    let mut orders = orders();
+    let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
-    tell(&Report::Ready { at: None });
-    while let Some(order) = orders.recv().await {
-        match order {
-            Order::Go(round) => {
-                let figures = take_part(a.index, round, &members, &ch, &mut events).await?;
-                tell(&Report::Done(figures));
+    send_report(&Report::Ready { at: None });
+    while let Some(instruction) = instructions.recv().await {
+        match instruction {
+            Instruction::Go(round) => {
+                let figures = run_round(a.index, round, &members, &ch, &mut events).await?;
+                send_report(&Report::Done(figures));
             }
-            Order::Peers { .. } | Order::Call(_) | Order::Mix(_) => {}
+            Instruction::Peers { .. } | Instruction::Call(_) | Instruction::Mix(_) => {}
         }
     }
     let _ = ch.close().await;
     Ok(())
 }
 
-/// A member with the stack that was asked for, under its name.
+/// Returns a channel builder with the requested stack and this worker's name.
 pub(super) fn builder(a: &BenchMemberArgs) -> Result<ChannelBuilder, String> {
     let hosts: Vec<_> = a.hosts.iter().copied().map(Into::into).collect();
     let config = join::config(a.transport, &hosts, &a.stack);
     let config = config.map_err(|f| f.message().to_owned())?;
-    let config = losing(config, a).map_err(|e| e.to_string())?;
+    let config = with_loss(config, a).map_err(|e| e.to_string())?;
     let config = in_order(config, a.order).map_err(|e| e.to_string())?;
     Ok(Channel::builder(config).name(name(a.index)))
 }
 
-/// With the loss that was asked for, above the transport.
-fn losing(config: Config, a: &BenchMemberArgs) -> Result<Config, ConfigError> {
+/// Inserts DISCARD above the transport if message loss was requested.
+fn with_loss(config: Config, a: &BenchMemberArgs) -> Result<Config, ConfigError> {
     if a.loss <= 0.0 {
         return Ok(config);
     }
@@ -61,12 +61,12 @@ fn losing(config: Config, a: &BenchMemberArgs) -> Result<Config, ConfigError> {
     config.insert_above(transport, "DISCARD")?.set("DISCARD", "up", &a.loss.to_string())
 }
 
-/// The members are named by their place.
+/// Returns the name of the member with this index.
 fn name(index: usize) -> String {
     format!("M{index}")
 }
 
-/// Waits until all are there; their addresses by place.
+/// Waits until all `n` members have joined, and returns their addresses by index.
 pub(super) async fn await_members(
     n: usize,
     ch: &Channel,
@@ -82,14 +82,14 @@ pub(super) async fn await_members(
     Ok(addresses)
 }
 
-async fn take_part(
+async fn run_round(
     index: usize,
     round: Round,
     members: &[Address],
     ch: &Channel,
     events: &mut Events,
 ) -> Result<Figures, String> {
-    let before = counters(ch).await;
+    let before = retransmissions(ch).await;
     let (cpu, stats) = (machine::own_us(), ch.stats());
     let began = Instant::now();
     let sending = tokio::spawn(send(index < round.senders, round, ch.clone()));
@@ -107,7 +107,7 @@ async fn take_part(
         cpu_us: cpu,
         peak_kb: machine::peak_kb(),
         latency: intake.latency(),
-        retransmitted: counters(ch).await.saturating_sub(before),
+        retransmitted: retransmissions(ch).await.saturating_sub(before),
         datagrams_sent: now.datagrams_sent - stats.datagrams_sent,
         blocked_ms: (now.blocked_on_credits - stats.blocked_on_credits).as_millis() as u64,
         turns: now.turns - stats.turns,
@@ -116,10 +116,10 @@ async fn take_part(
     })
 }
 
-async fn counters(ch: &Channel) -> u64 {
+async fn retransmissions(ch: &Channel) -> u64 {
     let Some(inspection) = ch.inspect().await else { return 0 };
-    let again = |name: &String| SENT_AGAIN.contains(&name.as_str());
-    inspection.counters.iter().filter(|(_, name, _)| again(name)).map(|(_, _, n)| n).sum()
+    let is_retransmit = |name: &String| RETRANSMIT_COUNTERS.contains(&name.as_str());
+    inspection.counters.iter().filter(|(_, name, _)| is_retransmit(name)).map(|(_, _, n)| n).sum()
 }
 
 async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
@@ -130,11 +130,11 @@ async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
     let mut slab = Slab { rest: BytesMut::new(), size: round.size };
     let mut number = 0;
     loop {
-        let goes_on = match round.count {
+        let more = match round.count {
             Some(count) => number < count,
-            None => !number.is_multiple_of(LOOK_EVERY) || Instant::now() < end,
+            None => !number.is_multiple_of(DEADLINE_CHECK_EVERY) || Instant::now() < end,
         };
-        if !goes_on {
+        if !more {
             break;
         }
         let message = slab.message(|head| stamp(head, round.number, number));
@@ -145,7 +145,7 @@ async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
     ch.send(Message::multicast(last)).await.map_err(|e| e.to_string())
 }
 
-/// Where payloads are cut from.
+/// A buffer from which payloads are split.
 struct Slab {
     rest: BytesMut,
     size: usize,
@@ -170,7 +170,7 @@ async fn receive(
     events: &mut Events,
 ) -> Result<Intake, String> {
     let mut intake = Intake::new(round)?;
-    let mut told = Instant::now();
+    let mut last_report = Instant::now();
     let mut batch = Vec::with_capacity(BATCH);
     while !intake.is_complete() {
         if events.next_batch(&mut batch, BATCH).await == 0 {
@@ -181,14 +181,15 @@ async fn receive(
                 Event::Message(m) => {
                     let from = m.source();
                     let from = members.iter().position(|a| Some(*a) == from);
-                    let from = from.ok_or("a message of a stranger")?;
+                    let from = from.ok_or("message from a non-member")?;
                     intake.take(from, m.bytes().map_or(&[], |b| b))?;
                 }
-                // The events of the time before all were there come now, so the event itself is no news.
+                // Views from the startup phase are still queued, so check the current view instead
+                // of the event's.
                 Event::View(_) => {
                     let view = ch.view();
                     if members.iter().any(|m| !view.contains(*m)) {
-                        return Err(format!("a member is gone: {view}"));
+                        return Err(format!("a member left the view: {view}"));
                     }
                 }
                 _ => {}
@@ -197,9 +198,9 @@ async fn receive(
         if slow_us > 0 {
             tokio::time::sleep(Duration::from_micros(slow_us)).await;
         }
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
-            tell(&Report::Progress { delivered: intake.delivered });
+        if last_report.elapsed() >= PROGRESS_INTERVAL {
+            last_report = Instant::now();
+            send_report(&Report::Progress { delivered: intake.delivered });
         }
     }
     Ok(intake)

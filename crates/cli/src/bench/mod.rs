@@ -1,12 +1,13 @@
-//! `bench`: how fast it is, measured with members in processes of their own, beside what bare sockets
-//! of the same machine do in the same run ([`floor_udp`], [`floor_tcp`]).
+//! `bench`: measures performance with one process per member. Bare sockets provide a baseline,
+//! called the floor, on the same machine in the same run ([`floor_udp`], [`floor_tcp`]).
 //!
-//! The parent starts the processes ([`team`]), lets all begin a round at once, and puts what they
-//! tell together: throughput ([`mcast`], [`result`]), messages and their answers ([`calls`]), calls of methods
-//! ([`rpc`]), members that come and go ([`changes`]). A process is a member of a group ([`member`],
-//! [`caller`], [`invoker`], [`watcher`]) or bare sockets; what they send and tell is in [`load`].
+//! The parent starts the worker processes ([`team`]), starts each round on all of them at once, and
+//! aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency ([`calls`]),
+//! RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group member
+//! ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines the
+//! payloads and reports.
 
-mod beside;
+mod baseline;
 mod caller;
 mod calls;
 mod changes;
@@ -69,7 +70,7 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
     done.map(|()| 0)
 }
 
-/// The hidden command: one process of a measurement, until its parent goes.
+/// Runs the hidden `bench-member` command: one worker process, until its parent exits.
 pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
     let done = match (a.peer, a.transport) {
         (Peer::Member, _) => member::run(a).await,
@@ -80,10 +81,10 @@ pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
         (Peer::Watcher, _) => watcher::run(a).await,
         (Peer::Floor, Transport::Udp) => floor_udp::run(a).await,
         (Peer::Floor, Transport::Tcp | Transport::Inproc) => floor_tcp::run(a).await,
-        (Peer::Java, _) => Err("a member of JGroups is a program of its own".to_owned()),
+        (Peer::Java, _) => Err("JGroups members run as a separate Java program".to_owned()),
     };
     if let Err(reason) = done {
-        process::tell(&load::Report::Failed { reason });
+        process::send_report(&load::Report::Failed { reason });
     }
     Ok(0)
 }

@@ -1,7 +1,8 @@
-//! The pipes between the parent and its processes: a JSON object a line, orders in, reports out.
+//! Worker processes and their pipes. Instructions go to standard input and reports come from
+//! standard output, as one JSON object per line.
 
 use super::java;
-use super::load::{Order, Report};
+use super::load::{Instruction, Report};
 use crate::args::{MulticastOrder, Peer, StackArgs, Transport};
 use crate::failure::Failure;
 use crate::output;
@@ -11,21 +12,21 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 
-/// Tells the parent.
-pub(super) fn tell(report: &Report) {
+/// Sends a report to the parent.
+pub(super) fn send_report(report: &Report) {
     if let Ok(line) = serde_json::to_string(report) {
         output::line(&line);
     }
 }
 
-/// What the parent orders; ends with the parent.
-pub(super) fn orders() -> mpsc::Receiver<Order> {
-    let (orders, out) = mpsc::channel(16);
+/// Returns the instructions from the parent. The channel closes when the parent exits.
+pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
+    let (instructions, out) = mpsc::channel(16);
     tokio::spawn(async move {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(line)) = lines.next_line().await {
-            let Ok(order) = serde_json::from_str(&line) else { continue };
-            if orders.send(order).await.is_err() {
+            let Ok(instruction) = serde_json::from_str(&line) else { continue };
+            if instructions.send(instruction).await.is_err() {
                 return;
             }
         }
@@ -33,11 +34,11 @@ pub(super) fn orders() -> mpsc::Receiver<Order> {
     out
 }
 
-/// What the processes of one kind have in common.
+/// The settings common to all workers of a team.
 #[derive(Clone, Debug)]
-pub(super) struct Shape {
+pub(super) struct TeamSpec {
     pub(super) peer: Peer,
-    /// What members of JGroups stand in for.
+    /// The role that JGroups members play.
     pub(super) role: Peer,
     pub(super) nodes: usize,
     pub(super) cluster: String,
@@ -45,30 +46,30 @@ pub(super) struct Shape {
     pub(super) hosts: Vec<SocketAddr>,
     pub(super) order: MulticastOrder,
     pub(super) stack: StackArgs,
-    /// The share of messages that members lose.
+    /// The fraction of messages that members drop.
     pub(super) loss: f64,
 }
 
-/// A running process. It is killed when this is dropped.
+/// A running worker process, which is killed on drop.
 #[derive(Debug)]
 pub(super) struct Process {
-    /// What its reports carry.
+    /// The number that tags this worker's reports.
     pub(super) number: usize,
     stdin: ChildStdin,
     child: Child,
 }
 
 impl Process {
-    /// Starts a process; what it reports comes out of `reports` under its `number`, which no other
-    /// has.
+    /// Starts a worker. Its reports are sent to `reports`, tagged with `number`, which must be
+    /// unique.
     pub(super) fn start(
         number: usize,
-        shape: &Shape,
+        spec: &TeamSpec,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
         let failed =
             |e: std::io::Error| Failure::run(format!("cannot start process {number}: {e}"));
-        let peer = match shape.peer {
+        let peer = match spec.peer {
             Peer::Member => "member",
             Peer::Caller => "caller",
             Peer::Pumped => "pumped",
@@ -76,23 +77,23 @@ impl Process {
             Peer::Invoker => "invoker",
             Peer::Watcher => "watcher",
             Peer::Floor => "floor",
-            Peer::Java => return Self::begin(number, java::command(number, shape)?, reports),
+            Peer::Java => return Self::begin(number, java::command(number, spec)?, reports),
         };
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command
-            .args(["bench-member", "--peer", peer, "--cluster", &shape.cluster])
-            .args(["--index", &number.to_string(), "--nodes", &shape.nodes.to_string()])
-            .args(["--transport", shape.transport.name()])
-            .args(["--loss", &shape.loss.to_string()])
-            .args(["--order", shape.order.name()]);
-        if !shape.hosts.is_empty() {
-            let list: Vec<String> = shape.hosts.iter().map(ToString::to_string).collect();
+            .args(["bench-member", "--peer", peer, "--cluster", &spec.cluster])
+            .args(["--index", &number.to_string(), "--nodes", &spec.nodes.to_string()])
+            .args(["--transport", spec.transport.name()])
+            .args(["--loss", &spec.loss.to_string()])
+            .args(["--order", spec.order.name()]);
+        if !spec.hosts.is_empty() {
+            let list: Vec<String> = spec.hosts.iter().map(ToString::to_string).collect();
             command.args(["--hosts", &list.join(",")]);
         }
-        if let Some(file) = &shape.stack.config {
+        if let Some(file) = &spec.stack.config {
             command.args(["--config", file]);
         }
-        for d in &shape.stack.define {
+        for d in &spec.stack.define {
             command.args(["-D", d]);
         }
         Self::begin(number, command, reports)
@@ -123,15 +124,15 @@ impl Process {
         Ok(Process { number, stdin, child })
     }
 
-    /// As `kill -9`; what is sent from now on is lost.
+    /// Kills the worker with SIGKILL; anything sent to it afterwards is lost.
     pub(super) fn kill(&mut self) -> Result<(), Failure> {
         let failed = |e| Failure::run(format!("cannot kill process {}: {e}", self.number));
         self.child.start_kill().map_err(failed)
     }
 
-    /// Gives an order; a process that is gone does not hear it, and is reported as ended.
-    pub(super) async fn order(&mut self, order: &Order) {
-        if let Ok(line) = serde_json::to_string(order) {
+    /// Sends an instruction. A worker that has exited ignores it and is reported as ended.
+    pub(super) async fn instruct(&mut self, instruction: &Instruction) {
+        if let Ok(line) = serde_json::to_string(instruction) {
             let _ = self.stdin.write_all((line + "\n").as_bytes()).await;
         }
     }

@@ -1,32 +1,32 @@
-//! From the figures of processes to a result.
+//! Aggregates the workers' measurements into the result of a multicast benchmark.
 
-use super::beside;
-use super::beside::Named;
+use super::baseline;
+use super::baseline::Named;
 use super::load::{Figures, histogram};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// What one round gave.
+/// The raw measurements of one round.
 #[derive(Debug)]
 pub(super) struct Measured {
     pub(super) figures: Vec<Figures>,
-    /// Processor time of the whole machine.
+    /// The CPU time of the whole machine, in microseconds.
     pub(super) busy_us: Option<u64>,
-    /// Datagrams that found no room in a socket.
+    /// The number of datagrams dropped because a receive buffer was full.
     pub(super) dropped: u64,
 }
 
-/// One round in the units that are compared.
+/// The metrics of one round.
 #[derive(Clone, Debug)]
 struct Row {
     /// Messages received per second and member.
     rate: f64,
-    /// The slowest member.
+    /// The duration of the round at the slowest member, in seconds.
     wall_s: f64,
-    /// Processor time of the machine for each message received, in microseconds.
+    /// The machine's CPU time per received message, in microseconds.
     cpu: Option<f64>,
-    /// The same of the processes alone.
+    /// The workers' CPU time per received message, in microseconds.
     cpu_members: f64,
     delivered: u64,
     latency_us: [f64; 4],
@@ -36,20 +36,20 @@ struct Row {
     dropped: u64,
     blocked_ms: u64,
     turns: u64,
-    /// For each message received; only ours count them.
+    /// System calls per received message; only rgroups members count them.
     system_calls: Option<f64>,
 }
 
-/// The percentiles that are shown.
+/// The reported percentiles.
 const PERCENTILES: [f64; 4] = [50.0, 99.0, 99.9, 100.0];
 
 impl Row {
     fn new(m: &Measured) -> Self {
         let sum = |f: fn(&Figures) -> u64| m.figures.iter().map(f).sum::<u64>();
-        let most = |f: fn(&Figures) -> u64| m.figures.iter().map(f).max().unwrap_or(0);
+        let max_of = |f: fn(&Figures) -> u64| m.figures.iter().map(f).max().unwrap_or(0);
         let delivered = sum(|f| f.delivered);
         let each = |us: u64| us as f64 / delivered.max(1) as f64;
-        let wall_s = most(|f| f.wall_us) as f64 / 1e6;
+        let wall_s = max_of(|f| f.wall_us) as f64 / 1e6;
         Self {
             rate: delivered as f64 / m.figures.len().max(1) as f64 / wall_s.max(1e-6),
             wall_s,
@@ -57,11 +57,11 @@ impl Row {
             cpu_members: each(sum(|f| f.cpu_us)),
             delivered,
             latency_us: percentiles(m.figures.iter().flat_map(|f| &f.latency)),
-            peak_mb: most(|f| f.peak_kb) as f64 / 1e3,
+            peak_mb: max_of(|f| f.peak_kb) as f64 / 1e3,
             retransmitted: sum(|f| f.retransmitted),
             datagrams_sent: sum(|f| f.datagrams_sent),
             dropped: m.dropped + sum(|f| f.lost),
-            blocked_ms: most(|f| f.blocked_ms),
+            blocked_ms: max_of(|f| f.blocked_ms),
             turns: sum(|f| f.turns),
             system_calls: Some(sum(|f| f.system_calls)).filter(|n| *n > 0).map(each),
         }
@@ -90,20 +90,20 @@ impl Row {
             self.peak_mb,
         );
         if self.retransmitted + self.dropped > 0 {
-            text += &format!(", {} sent again, {} dropped", self.retransmitted, self.dropped);
+            text += &format!(", {} retransmitted, {} dropped", self.retransmitted, self.dropped);
         }
         text
     }
 }
 
-/// Values in nanoseconds with how often they occur, to percentiles in microseconds.
+/// Converts pairs of nanoseconds and count to percentiles in microseconds.
 pub(super) fn percentiles<'a>(values: impl Iterator<Item = &'a (u64, u64)>) -> [f64; 4] {
     let Some(mut all) = histogram() else { return [0.0; 4] };
     values.for_each(|(v, n)| all.saturating_record_n(*v, *n));
     PERCENTILES.map(|p| all.value_at_percentile(p) as f64 / 1e3)
 }
 
-/// The median of an odd number of values, or the mean of the two in the middle.
+/// Returns the median; for an even number of values, the mean of the middle two.
 pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let n = values.len();
@@ -113,7 +113,7 @@ pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// One round, and the same load over others right after it.
+/// One round, and the baseline rounds that ran immediately after it.
 #[derive(Debug)]
 struct Round {
     ours: Row,
@@ -121,32 +121,32 @@ struct Round {
     java: Option<Row>,
 }
 
-/// Who had the same load.
+/// A baseline that ran the same workload.
 #[derive(Clone, Copy, Debug)]
-enum Beside {
+enum Baseline {
     Floor,
     Java,
 }
 
 impl Round {
-    fn of(&self, who: Beside) -> Option<&Row> {
-        match who {
-            Beside::Floor => self.floor.as_ref(),
-            Beside::Java => self.java.as_ref(),
+    fn of(&self, baseline: Baseline) -> Option<&Row> {
+        match baseline {
+            Baseline::Floor => self.floor.as_ref(),
+            Baseline::Java => self.java.as_ref(),
         }
     }
 }
 
-/// All rounds of a load.
+/// The results of all rounds of a workload.
 pub(super) struct Outcome {
-    what: Value,
+    parameters: Value,
     size: usize,
     rounds: Vec<Round>,
 }
 
 impl Outcome {
     pub(super) fn new(a: &McastArgs, bench: &str) -> Self {
-        let what = json!({
+        let parameters = json!({
             "schema": 1, "bench": bench, "version": env!("CARGO_PKG_VERSION"),
             "transport": a.team.transport.name(), "nodes": a.team.nodes,
             "senders": a.senders.unwrap_or(a.team.nodes), "size": a.size, "order": a.order.name(), "count": a.count,
@@ -154,7 +154,7 @@ impl Outcome {
             "loss": a.team.loss, "slow_s": a.slow.as_secs_f64(),
             "config": a.team.stack.config, "define": a.team.stack.define,
         });
-        Self { what, size: a.size, rounds: Vec::new() }
+        Self { parameters, size: a.size, rounds: Vec::new() }
     }
 
     pub(super) fn add(
@@ -167,7 +167,7 @@ impl Outcome {
         self.rounds.push(Round { ours: Row::new(ours), floor, java });
     }
 
-    /// The round that was added last, for people.
+    /// Formats the most recent round as text.
     pub(super) fn last_round(&self) -> String {
         let Some(round) = self.rounds.last() else { return String::new() };
         let mut text = format!("round {}: {}", self.rounds.len(), round.ours.text(self.size));
@@ -183,8 +183,8 @@ impl Outcome {
         median(self.rounds.iter().filter_map(|r| of(&r.ours)).collect())
     }
 
-    /// Ours divided by theirs in the same round: the median of the rounds.
-    fn ratio(&self, to: Beside, of: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
+    /// Returns the median of the per-round ratios of rgroups to the baseline.
+    fn ratio(&self, to: Baseline, of: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
         let each = |round: &Round| {
             let theirs = of(round.of(to)?)?;
             of(&round.ours).filter(|_| theirs > 0.0).map(|o| o / theirs)
@@ -192,7 +192,7 @@ impl Outcome {
         median(self.rounds.iter().filter_map(each).collect())
     }
 
-    /// The medians, for people.
+    /// Formats the medians as text.
     pub(super) fn summary(&self) -> String {
         let rate = self.median(|r| Some(r.rate)).unwrap_or(0.0);
         let cpu = self.median(|r| r.cpu);
@@ -203,20 +203,20 @@ impl Outcome {
             us(0),
             us(1),
         );
-        for (who, name) in [(Beside::Floor, "bare sockets"), (Beside::Java, "JGroups")] {
-            let cpu = self.ratio(who, |r| Some(r.cpu_members));
-            if let (Some(cpu), Some(rate)) = (cpu, self.ratio(who, |r| Some(r.rate))) {
+        for (baseline, name) in [(Baseline::Floor, "bare sockets"), (Baseline::Java, "JGroups")] {
+            let cpu = self.ratio(baseline, |r| Some(r.cpu_members));
+            if let (Some(cpu), Some(rate)) = (cpu, self.ratio(baseline, |r| Some(r.rate))) {
                 text += &format!(
-                    "\n  {cpu:.2} × the CPU of the processes of {name}, {rate:.2} × their rate"
+                    "\n  {cpu:.2} × the process CPU time of {name}, {rate:.2} × their rate"
                 );
             }
         }
         text
     }
 
-    /// Everything, for programs.
+    /// Returns the full result as JSON.
     pub(super) fn json(&self) -> Value {
-        let mut all = self.what.clone();
+        let mut all = self.parameters.clone();
         let rounds = self.rounds.iter().map(|round| {
             let mut row = round.ours.json(self.size);
             for (name, theirs) in [("floor", &round.floor), ("java", &round.java)] {
@@ -237,19 +237,19 @@ impl Outcome {
             "datagrams_dropped": self.median(|r| Some(r.dropped as f64)),
             "peak_mb": self.median(|r| Some(r.peak_mb)),
         });
-        for (who, name) in [(Beside::Floor, "floor"), (Beside::Java, "java")] {
+        for (baseline, name) in [(Baseline::Floor, "floor"), (Baseline::Java, "java")] {
             let (ours, theirs): (Vec<_>, Vec<_>) =
-                self.rounds.iter().filter_map(|r| Some((&r.ours, r.of(who)?))).unzip();
+                self.rounds.iter().filter_map(|r| Some((&r.ours, r.of(baseline)?))).unzip();
             let figures: [Named<&Row>; 3] = [
                 ("msgs_per_s", |r| r.rate),
                 ("cpu_us_per_delivery_members", |r| r.cpu_members),
                 ("peak_mb", |r| r.peak_mb),
             ];
-            beside::compare(&mut all, name, &ours, &theirs, &figures);
-            all[format!("cpu_ratio_to_{name}")] = json!(self.ratio(who, |r| r.cpu));
-            let members = self.ratio(who, |r| Some(r.cpu_members));
+            baseline::compare(&mut all, name, &ours, &theirs, &figures);
+            all[format!("cpu_ratio_to_{name}")] = json!(self.ratio(baseline, |r| r.cpu));
+            let members = self.ratio(baseline, |r| Some(r.cpu_members));
             all[format!("cpu_members_ratio_to_{name}")] = json!(members);
-            all[format!("rate_ratio_to_{name}")] = json!(self.ratio(who, |r| Some(r.rate)));
+            all[format!("rate_ratio_to_{name}")] = json!(self.ratio(baseline, |r| Some(r.rate)));
         }
         all
     }
@@ -260,14 +260,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_of_ratios_is_taken_round_by_round() {
+    fn ratio_is_median_of_per_round_ratios() {
         let figures = |delivered, wall_us| Figures { delivered, wall_us, ..Figures::default() };
         let measured = |delivered, busy| Measured {
             figures: vec![figures(delivered, 1_000_000); 2],
             busy_us: Some(busy),
             dropped: 0,
         };
-        let mut outcome = Outcome { what: json!({}), size: 100, rounds: Vec::new() };
+        let mut outcome = Outcome { parameters: json!({}), size: 100, rounds: Vec::new() };
         for (ours, floor) in [(100, 50), (300, 100), (100, 10)] {
             outcome.add(
                 &measured(50, ours),
@@ -276,7 +276,7 @@ mod tests {
             );
         }
         let json = outcome.json();
-        // 1 µs for each of 100 against 0.25 µs for each of 200; 6; 20.
+        // The CPU ratios are 4 (1 µs per message against 0.25 µs), 6 and 20.
         assert_eq!(json["cpu_ratio_to_floor"], json!(6.0));
         assert_eq!(json["rate_ratio_to_floor"], json!(0.5));
         assert_eq!(json["rate_ratio_to_java"], json!(2.0));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_count_how_often_a_value_occurs() {
+    fn percentiles_are_weighted_by_count() {
         let [p50, _, _, max] = percentiles([(1_000, 99), (1_000_000, 1)].iter());
         assert!((0.9..1.1).contains(&p50) && (990.0..1_010.0).contains(&max), "{p50} {max}");
     }

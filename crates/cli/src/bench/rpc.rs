@@ -1,10 +1,10 @@
-//! The parent of `rpc`.
+//! The parent process of `rpc`.
 
-use super::beside::Named;
-use super::load::{Figures, Mix, Order, Report};
+use super::baseline::Named;
+use super::load::{Figures, Instruction, Mix, Report};
 use super::result::{median, percentiles};
 use super::team::Team;
-use super::{beside, java, machine, team};
+use super::{baseline, java, machine, team};
 use crate::args::{Peer, RpcArgs};
 use crate::failure::Failure;
 use crate::output;
@@ -12,18 +12,18 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// What one round gave.
+/// The metrics of one round.
 struct Row {
-    /// Calls that ended, per second and member that calls.
+    /// Completed calls per second and calling member.
     rate: f64,
     calls: u64,
     wall_s: f64,
     /// p50, p99, p99.9 and the maximum, in microseconds.
     reads_us: [f64; 4],
     writes_us: [f64; 4],
-    /// Processor time of the machine for each call, in microseconds.
+    /// The machine's CPU time per call, in microseconds.
     cpu: Option<f64>,
-    /// The same of the members alone.
+    /// The members' CPU time per call, in microseconds.
     cpu_members: f64,
     peak_mb: f64,
 }
@@ -49,13 +49,13 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
     }
     let (mut rows, mut of_java) = (Vec::new(), Vec::new());
     for number in 1..=a.rounds {
-        for (who, team, rows) in
+        for (label, team, rows) in
             [("", Some(&mut team), &mut rows), (", java", java.as_mut(), &mut of_java)]
         {
             let Some(team) = team else { continue };
             let row = round(team, a, a.time).await?;
             if !json {
-                output::line(&format!("round {number}{who}: {}", row.text()));
+                output::line(&format!("round {number}{label}: {}", row.text()));
             }
             rows.push(row);
         }
@@ -66,7 +66,7 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
         ("write_p99_us", |r| r.writes_us[1]),
     ];
     let mut result = result(a, &rows);
-    let text = summary(&rows) + &beside::compare(&mut result, "java", &rows, &of_java, &figures);
+    let text = summary(&rows) + &baseline::compare(&mut result, "java", &rows, &of_java, &figures);
     output::line(&if json { result.to_string() } else { text });
     Ok(())
 }
@@ -83,10 +83,9 @@ async fn round(team: &mut Team, a: &RpcArgs, time: Duration) -> Result<Row, Fail
         timeout_ms: a.team.timeout.as_millis() as u64,
     };
     let busy = machine::busy_us();
-    team.order(&Order::Mix(mix)).await;
+    team.instruct(&Instruction::Mix(mix)).await;
     let mut done: BTreeMap<usize, Figures> = BTreeMap::new();
-    // A call that is not answered in time fails where it was made, so this is for the case that a
-    // process hangs.
+    // A call that times out fails in its own process; this deadline covers a process that hangs.
     let end = Instant::now() + time + a.team.timeout * 2;
     while done.len() < team.processes.len() {
         let (number, report) = team.next(end, &done).await?;
@@ -102,10 +101,10 @@ async fn round(team: &mut Team, a: &RpcArgs, time: Duration) -> Result<Row, Fail
 impl Row {
     fn new(figures: &[Figures], clients: usize, busy_us: Option<u64>) -> Self {
         let sum = |f: fn(&Figures) -> u64| figures.iter().map(f).sum::<u64>();
-        let most = |f: fn(&Figures) -> u64| figures.iter().map(f).max().unwrap_or(0);
+        let max_of = |f: fn(&Figures) -> u64| figures.iter().map(f).max().unwrap_or(0);
         let calls = sum(|f| f.delivered);
         let each = |us: u64| us as f64 / calls.max(1) as f64;
-        let wall_s = most(|f| f.wall_us) as f64 / 1e6;
+        let wall_s = max_of(|f| f.wall_us) as f64 / 1e6;
         Self {
             rate: calls as f64 / clients.max(1) as f64 / wall_s.max(1e-6),
             calls,
@@ -114,7 +113,7 @@ impl Row {
             writes_us: percentiles(figures.iter().flat_map(|f| &f.writes)),
             cpu: busy_us.map(each),
             cpu_members: each(sum(|f| f.cpu_us)),
-            peak_mb: most(|f| f.peak_kb) as f64 / 1e3,
+            peak_mb: max_of(|f| f.peak_kb) as f64 / 1e3,
         }
     }
 

@@ -1,14 +1,14 @@
-//! Several loads, one after the other, as one table: each is a command of its own, which the table names, so
-//! that every line can be repeated alone.
+//! Runs several workloads in sequence and prints one table. Each row includes its command, so that
+//! it can be repeated on its own.
 
-use crate::args::{Other, TableArgs};
+use crate::args::{Implementation, TableArgs};
 use crate::failure::Failure;
 use crate::output;
 use serde_json::{Value, json};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// One line of a table.
+/// A workload, which is one row of the table.
 pub(super) struct Load {
     name: String,
     target: &'static str,
@@ -16,14 +16,15 @@ pub(super) struct Load {
     shown: Shown,
 }
 
-/// What a load tells: names in its result, and how each value is written in place of `#`.
+/// The metrics shown for a workload: the name in its result, and a template in which `#` is the
+/// value.
 type Shown = &'static [(&'static str, &'static str)];
 
 const RATES: Shown =
     &[("msgs_per_s", "#/s"), ("cpu_us_per_delivery_members", "# us"), ("peak_mb", "# MB")];
 const TROUBLE: Shown = &[
     ("msgs_per_s", "#/s"),
-    ("retransmitted", "# sent again"),
+    ("retransmitted", "# retransmitted"),
     ("datagrams_dropped", "# datagrams dropped"),
 ];
 const LATENCY: Shown = &[("latency_p50_us", "p50 # us"), ("latency_p99_us", "p99 # us")];
@@ -39,9 +40,9 @@ fn load(name: impl Into<String>, target: &'static str, shown: Shown, args: &str)
     Load { name: name.into(), target, args, shown }
 }
 
-/// The loads that have targets.
+/// Returns the workloads that have performance targets.
 pub(super) fn targets(a: &TableArgs) -> Vec<Load> {
-    let java = if a.peer == Some(Other::Java) { " --peer java" } else { "" };
+    let java = if a.peer == Some(Implementation::Java) { " --peer java" } else { "" };
     let rounds = format!("--rounds {}", a.rounds);
     let timed = format!("--time {}ms {rounds}", a.time.as_millis());
     let (flood, calls) = (format!("{timed} --floor{java}"), format!("--count 5000 {rounds}"));
@@ -88,7 +89,7 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Load> {
     all
 }
 
-/// The loads that must not collapse.
+/// Returns the overload workloads.
 pub(super) fn overload(a: &TableArgs) -> Vec<Load> {
     let (millis, rounds) = (a.time.as_millis(), a.rounds);
     let mut all = Vec::new();
@@ -112,16 +113,17 @@ pub(super) fn overload(a: &TableArgs) -> Vec<Load> {
     all
 }
 
-/// Runs them all. A load that fails has its line too, and fails the whole in the end.
+/// Runs all workloads. A failed workload gets a row too, and makes the command fail at the end.
 pub(super) async fn run(loads: &[Load], a: &TableArgs, json: bool) -> Result<(), Failure> {
     let only = |l: &&Load| a.only.as_ref().is_none_or(|text| l.name.contains(text.as_str()));
     let loads: Vec<&Load> = loads.iter().filter(only).collect();
     if loads.is_empty() {
-        return Err(Failure::usage("--only: no load has this in its name"));
+        return Err(Failure::usage("--only: no workload name contains this text"));
     }
     if !json {
         output::line(
-            "| load | target | reached | bare sockets (ours / theirs) | JGroups (ours / theirs) | command: rgroups bench |",
+            "| workload | target | result | bare sockets (rgroups / sockets) | \
+             JGroups (rgroups / JGroups) | command: rgroups bench |",
         );
         output::line("|---|---|---|---|---|---|");
     }
@@ -151,21 +153,21 @@ pub(super) async fn run(loads: &[Load], a: &TableArgs, json: bool) -> Result<(),
     }
 }
 
-/// Runs a load in a process of its own, which ends with this one.
+/// Runs a workload in a child process, which is killed if the future is dropped.
 async fn measure(load: &Load) -> Result<Value, String> {
     let me = std::env::current_exe().map_err(|e| e.to_string())?;
     let mut command = Command::new(me);
     command.args(["--json", "bench"]).args(&load.args).stdin(Stdio::null()).kill_on_drop(true);
     let done = command.output().await.map_err(|e| e.to_string())?;
-    let (said, complaint) =
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    let last = said.lines().last().and_then(|l| serde_json::from_str::<Value>(l).ok());
+    let last = stdout.lines().last().and_then(|l| serde_json::from_str::<Value>(l).ok());
     match last.filter(|_| done.status.success()) {
         Some(result) => Ok(result),
         None => {
-            // Members have logged before it.
-            let error = complaint.lines().find(|l| l.starts_with("error"));
-            Err(error.or(complaint.lines().last()).unwrap_or("no result").to_owned())
+            // The members' log lines precede the error.
+            let error = stderr.lines().find(|l| l.starts_with("error"));
+            Err(error.or(stderr.lines().last()).unwrap_or("no result").to_owned())
         }
     }
 }
@@ -174,19 +176,19 @@ fn dash() -> String {
     "-".to_owned()
 }
 
-/// What was reached, what bare sockets did, and what JGroups did.
+/// Returns the cells for rgroups, bare sockets and JGroups.
 fn cells(shown: Shown, r: &Value) -> [String; 3] {
-    ["median", "floor", "java"].map(|who| {
+    ["median", "floor", "java"].map(|column| {
         let figures = shown.iter().filter_map(|(name, form)| {
-            let text = form.replace('#', &short(r[who][name].as_f64()?));
-            let ratio = r[format!("ratio_to_{who}")][name].as_f64();
+            let text = form.replace('#', &short(r[column][name].as_f64()?));
+            let ratio = r[format!("ratio_to_{column}")][name].as_f64();
             Some(text + &ratio.map(|n| format!(" ({n:.2})")).unwrap_or_default())
         });
         figures.reduce(|a, b| format!("{a}, {b}")).unwrap_or_else(dash)
     })
 }
 
-/// With about three digits.
+/// Formats a number with about three significant digits.
 fn short(n: f64) -> String {
     match n {
         1e6.. => format!("{} M", short(n / 1e6)),
@@ -202,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_the_medians_and_the_ratios() {
+    fn row_shows_medians_and_ratios() {
         let r = json!({
             "median": {"msgs_per_s": 250_000.0, "cpu_us_per_delivery_members": 0.8},
             "floor": {"msgs_per_s": 1_250_000.0}, "ratio_to_floor": {"msgs_per_s": 0.2},

@@ -1,8 +1,8 @@
-//! Processes of one kind that measure together: started, asked, told.
+//! Starts and coordinates a team: the worker processes that run a benchmark together.
 
-use super::load::{Order, Report};
-use super::process::{Process, Shape};
-use crate::args::{MulticastOrder, Other, Peer, StackArgs, TeamArgs, Transport};
+use super::load::{Instruction, Report};
+use super::process::{Process, TeamSpec};
+use crate::args::{Implementation, MulticastOrder, Peer, StackArgs, TeamArgs, Transport};
 use crate::failure::Failure;
 use crate::{join, output};
 use rgroups::{Config, ConfigError};
@@ -11,30 +11,30 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long processes may take to find each other.
-pub(super) const READY_WITHIN: Duration = Duration::from_secs(60);
+/// Maximum time for the workers to find each other.
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Processes of one kind.
+/// A set of worker processes with the same role.
 pub(super) struct Team {
-    pub(super) what: &'static str,
+    pub(super) label: &'static str,
     pub(super) processes: Vec<Process>,
-    shape: Shape,
+    spec: TeamSpec,
     started: usize,
     sender: mpsc::Sender<(usize, Report)>,
     reports: mpsc::Receiver<(usize, Report)>,
 }
 
-/// What can be said before anything is started.
+/// Validates the options before any process is started.
 pub(super) fn check(a: &TeamArgs) -> Result<(), Failure> {
     if a.transport == Transport::Inproc {
-        return Err(Failure::usage("the members of a measurement are processes of their own")
+        return Err(Failure::usage("inproc is not supported: each member runs in its own process")
             .hint("use --transport udp or tcp"));
     }
     let config = join::config(a.transport, &[], &a.stack)?;
     in_order(config, a.order).map(|_| ()).map_err(|e| Failure::config_error(&e))
 }
 
-/// The stack with what this order needs.
+/// Adds the protocols required for `order` to the stack.
 pub(super) fn in_order(config: Config, order: MulticastOrder) -> Result<Config, ConfigError> {
     match order {
         MulticastOrder::Total => config.with_total_order(),
@@ -44,44 +44,44 @@ pub(super) fn in_order(config: Config, order: MulticastOrder) -> Result<Config, 
 }
 
 impl Team {
-    /// Nobody yet.
+    /// Creates a team without starting any process.
     pub(super) fn new(a: &TeamArgs, peer: Peer) -> Result<Team, Failure> {
         let (sender, reports) = mpsc::channel(1024);
-        let what = match peer {
+        let label = match peer {
             Peer::Member | Peer::Caller | Peer::Pumped | Peer::Invoker | Peer::Watcher => "member",
             Peer::Floor | Peer::Echo => "bare process",
             Peer::Java => "Java member",
         };
-        let shape = shape(a, peer)?;
-        Ok(Team { what, processes: Vec::new(), shape, started: 0, sender, reports })
+        let spec = spec(a, peer)?;
+        Ok(Team { label, processes: Vec::new(), spec, started: 0, sender, reports })
     }
 
-    /// All, and they have found each other.
+    /// Starts all workers and waits until they have found each other.
     pub(super) async fn start(a: &TeamArgs, peer: Peer) -> Result<Team, Failure> {
         Team::gather(Team::new(a, peer)?).await
     }
 
-    /// No member of JGroups yet; they will do what `role` does.
+    /// Creates a team of JGroups members that play `role`, without starting any process.
     pub(super) fn of_java(a: &TeamArgs, role: Peer) -> Result<Team, Failure> {
         let mut team = Team::new(a, Peer::Java)?;
-        team.shape.role = role;
+        team.spec.role = role;
         Ok(team)
     }
 
-    /// As [`Team::start`], of the other toolkit if one is asked for.
+    /// Like [`Team::start`], but for the implementation selected by `--peer`, if any.
     pub(super) async fn start_other(
         a: &TeamArgs,
-        other: Option<Other>,
+        other: Option<Implementation>,
         role: Peer,
     ) -> Result<Option<Team>, Failure> {
-        let Some(Other::Java) = other else { return Ok(None) };
+        let Some(Implementation::Java) = other else { return Ok(None) };
         Team::gather(Team::of_java(a, role)?).await.map(Some)
     }
 
     async fn gather(mut team: Team) -> Result<Team, Failure> {
         let mut ready = BTreeMap::new();
-        let end = Instant::now() + READY_WITHIN;
-        for _ in 0..team.shape.nodes {
+        let end = Instant::now() + READY_TIMEOUT;
+        for _ in 0..team.spec.nodes {
             team.add()?;
         }
         while ready.len() < team.processes.len() {
@@ -92,66 +92,67 @@ impl Team {
         }
         let at: Vec<SocketAddr> = ready.into_values().flatten().collect();
         if !at.is_empty() {
-            team.order(&Order::Peers { at }).await;
+            team.instruct(&Instruction::Peers { at }).await;
         }
         Ok(team)
     }
 
-    /// Starts one more; its number.
+    /// Starts another worker and returns its number.
     pub(super) fn add(&mut self) -> Result<usize, Failure> {
         let number = self.started;
         self.started += 1;
-        let process = Process::start(number, &self.shape, self.sender.clone())?;
+        let process = Process::start(number, &self.spec, self.sender.clone())?;
         self.processes.push(process);
         Ok(number)
     }
 
-    /// A round is over: waits until nothing of it is left to do.
+    /// Waits after a round until background work of the JVMs has finished.
     pub(super) async fn rest(&self) {
-        if self.shape.peer == Peer::Java {
+        if self.spec.peer == Peer::Java {
             super::machine::quiet().await;
         }
     }
 
-    /// Tells all.
-    pub(super) async fn order(&mut self, order: &Order) {
+    /// Sends an instruction to all workers.
+    pub(super) async fn instruct(&mut self, instruction: &Instruction) {
         for process in &mut self.processes {
-            process.order(order).await;
+            process.instruct(instruction).await;
         }
     }
 
-    /// The next report before `end` of a process that is in the team; one that failed is the failure
-    /// of all. `had`: those that are not waited for any more.
+    /// Returns the next report from a worker. Fails if any worker fails or exits, or if `end`
+    /// passes. `finished` holds the workers that have already finished, which a timeout error does not
+    /// list.
     pub(super) async fn next<T>(
         &mut self,
         end: Instant,
-        had: &BTreeMap<usize, T>,
+        finished: &BTreeMap<usize, T>,
     ) -> Result<(usize, Report), Failure> {
-        let what = self.what;
+        let label = self.label;
         loop {
             let next = tokio::time::timeout_at(end.into(), self.reports.recv()).await;
             let known = |n: usize| self.processes.iter().any(|p| p.number == n);
             return match next {
-                // Of one that was killed.
+                // A late report from a worker that was killed.
                 Ok(Some((n, _))) if !known(n) => continue,
                 Ok(Some((n, Report::Failed { reason }))) => {
-                    Err(Failure::run(format!("{what} {n}: {}", output::escaped(&reason))))
+                    Err(Failure::run(format!("{label} {n}: {}", output::escaped(&reason))))
                 }
-                Ok(Some((n, Report::Ended))) => Err(Failure::run(format!("{what} {n} ended"))),
+                Ok(Some((n, Report::Ended))) => Err(Failure::run(format!("{label} {n} ended"))),
                 Ok(Some(report)) => Ok(report),
-                Ok(None) => Err(Failure::run(format!("every {what} ended"))),
+                Ok(None) => Err(Failure::run(format!("every {label} ended"))),
                 Err(_) => {
                     let late = self.processes.iter().map(|p| p.number);
-                    let late = late.filter(|n| !had.contains_key(n));
+                    let late = late.filter(|n| !finished.contains_key(n));
                     let late: Vec<String> = late.map(|n| n.to_string()).collect();
-                    Err(Failure::run(format!("nothing new from {what} {}", late.join(", "))))
+                    Err(Failure::run(format!("timed out waiting for {label} {}", late.join(", "))))
                 }
             };
         }
     }
 }
 
-fn shape(a: &TeamArgs, peer: Peer) -> Result<Shape, Failure> {
+fn spec(a: &TeamArgs, peer: Peer) -> Result<TeamSpec, Failure> {
     let tcp = a.transport == Transport::Tcp && !matches!(peer, Peer::Floor | Peer::Echo);
     let hosts = if tcp { free_ports(usize::from(a.nodes))? } else { Vec::new() };
     let mut define = Vec::new();
@@ -162,7 +163,7 @@ fn shape(a: &TeamArgs, peer: Peer) -> Result<Shape, Failure> {
             define.push(format!("TCP.port_range={}", a.nodes));
         }
         (Transport::Udp, _) => {
-            // Apart from whoever else uses the preset's group on this machine.
+            // Avoid other users of the preset's multicast group on this machine.
             let port = 20_000 + std::process::id() % 10_000;
             define.push("UDP.bind_addr=127.0.0.1".to_owned());
             define.push(format!("UDP.mcast_port={port}"));
@@ -171,7 +172,7 @@ fn shape(a: &TeamArgs, peer: Peer) -> Result<Shape, Failure> {
     }
     define.extend(a.stack.define.iter().cloned());
     let stack = StackArgs { config: a.stack.config.clone(), define };
-    Ok(Shape {
+    Ok(TeamSpec {
         peer,
         role: peer,
         nodes: usize::from(a.nodes),
@@ -184,7 +185,7 @@ fn shape(a: &TeamArgs, peer: Peer) -> Result<Shape, Failure> {
     })
 }
 
-/// `n` ports of this machine in a row that are free now.
+/// Finds `n` consecutive local ports that are currently free.
 fn free_ports(n: usize) -> Result<Vec<SocketAddr>, Failure> {
     let here = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let bind = |port| TcpListener::bind(here(port));
@@ -192,11 +193,11 @@ fn free_ports(n: usize) -> Result<Vec<SocketAddr>, Failure> {
         let any = bind(0).and_then(|l| l.local_addr());
         let first = any.map_err(|e| Failure::run(format!("no free port: {e}")))?.port();
         let Some(last) = first.checked_add(n as u16) else { continue };
-        // Held together, so that all are free at the same time.
-        let row: Result<Vec<_>, _> = (first..last).map(bind).collect();
-        if row.is_ok() {
+        // Hold all ports together to verify that they are free at the same time.
+        let listeners: Result<Vec<_>, _> = (first..last).map(bind).collect();
+        if listeners.is_ok() {
             return Ok((first..last).map(here).collect());
         }
     }
-    Err(Failure::run(format!("there are no {n} free ports in a row")))
+    Err(Failure::run(format!("cannot find {n} consecutive free ports")))
 }

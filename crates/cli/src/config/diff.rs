@@ -1,50 +1,51 @@
-//! In what two stacks differ, and which of it keeps their members apart.
+//! Compares two stacks and identifies the differences that prevent their members from
+//! interoperating.
 
 use crate::failure::Failure;
 use crate::output;
 use rgroups::{Config, Setting};
 use serde_json::json;
 
-/// Attributes that all members must have alike, and what happens otherwise.
-const ALIKE: [(&str, &str, &str); 6] = [
-    ("UDP", "mcast_addr", "members do not hear each other"),
-    ("UDP", "mcast_port", "members do not hear each other"),
+/// Attributes that must be equal on all members, and the consequence if they differ.
+const MUST_MATCH: [(&str, &str, &str); 6] = [
+    ("UDP", "mcast_addr", "members do not receive each other's multicasts"),
+    ("UDP", "mcast_port", "members do not receive each other's multicasts"),
     ("UDP", "ip_mcast", "members of one side do not find those of the other"),
     ("PRIMARY", "policy", "no view with members of both sides can be primary"),
     ("PRIMARY", "quorum", "no view with members of both sides can be primary"),
-    ("FD_SOCK2", "offset", "members watch each other on the wrong ports"),
+    ("FD_SOCK2", "offset", "members monitor each other on the wrong ports"),
 ];
 
-/// Attributes that members may have differently, and what is lost then.
-const BETTER_ALIKE: [(&str, &str, &str); 1] =
-    [("GMS", "view_synchrony", "no view with members of both sides is installed by all together")];
+/// Attributes that may differ between members, and the consequence if they do.
+const SHOULD_MATCH: [(&str, &str, &str); 1] =
+    [("GMS", "view_synchrony", "views with members of both sides lack view synchrony")];
 
-/// Protocols that a part of the members may lack, and what is lost then.
+/// Protocols that some members may lack, and the consequence if they do.
 const OPTIONAL: [(&str, &str); 14] = [
-    ("MERGE3", "partitions are found by one side only"),
+    ("MERGE3", "only one side detects partitions"),
     ("STABLE", "messages of the other side become stable later"),
-    ("VERIFY_SUSPECT2", "suspects of one side are excluded without being asked"),
-    ("RSVP", "who waits for acknowledgements of the other side waits in vain"),
+    ("VERIFY_SUSPECT2", "suspects of one side are excluded without verification"),
+    ("RSVP", "the other side never acknowledges synchronous sends"),
     ("PRIMARY", "members of one side have no vote on primary views"),
-    ("BARRIER", "nothing that others see"),
-    ("STATE_TRANSFER", "the other side gives no state"),
-    ("STATE", "the other side gives no state"),
-    ("STATE_SOCK", "the other side gives no state"),
-    ("DISCARD", "nothing that others must know of"),
-    ("DELAY", "nothing that others must know of"),
-    ("DROP", "nothing that others must know of"),
-    ("DUPL", "nothing that others must know of"),
-    ("SHUFFLE", "nothing that others must know of"),
+    ("BARRIER", "not visible to other members"),
+    ("STATE_TRANSFER", "the other side cannot provide state"),
+    ("STATE", "the other side cannot provide state"),
+    ("STATE_SOCK", "the other side cannot provide state"),
+    ("DISCARD", "needs no support from other members"),
+    ("DELAY", "needs no support from other members"),
+    ("DROP", "needs no support from other members"),
+    ("DUPL", "needs no support from other members"),
+    ("SHUFFLE", "needs no support from other members"),
 ];
 
-/// One difference.
+/// A difference between two stacks.
 struct Difference {
-    /// Members of both sides do not work together.
+    /// Whether the difference prevents interoperation.
     breaks: bool,
-    what: String,
+    subject: String,
     a: String,
     b: String,
-    why: &'static str,
+    consequence: &'static str,
 }
 
 /// Runs the command.
@@ -52,21 +53,30 @@ pub(super) fn run(a: (&str, &Config), b: (&str, &Config), json: bool) -> Result<
     let mut all = protocols(a.1, b.1);
     all.extend(order(a.1, b.1));
     all.extend(values(a.1, b.1));
-    // What keeps members apart comes first.
+    // List incompatibilities first.
     all.sort_by_key(|d| !d.breaks);
     let breaks = all.iter().any(|d| d.breaks);
     if json {
         let list: Vec<_> = all
             .iter()
-            .map(|d| json!({"breaks": d.breaks, "what": d.what, "a": d.a, "b": d.b, "why": d.why}))
+            .map(|d| {
+                json!({
+                    "breaks": d.breaks, "what": d.subject, "a": d.a, "b": d.b, "why": d.consequence,
+                })
+            })
             .collect();
-        let told = json!({"schema": 1, "a": a.0, "b": b.0, "works": !breaks, "differences": list});
-        output::line(&told.to_string());
+        let object =
+            json!({"schema": 1, "a": a.0, "b": b.0, "works": !breaks, "differences": list});
+        output::line(&object.to_string());
     } else {
         for d in &all {
             let kind = if d.breaks { "breaks" } else { "differs" };
-            let why = if d.why.is_empty() { String::new() } else { format!("  ({})", d.why) };
-            output::line(&format!("{kind:<8} {:<32} {} | {}{why}", d.what, d.a, d.b));
+            let consequence = if d.consequence.is_empty() {
+                String::new()
+            } else {
+                format!("  ({})", d.consequence)
+            };
+            output::line(&format!("{kind:<8} {:<32} {} | {}{consequence}", d.subject, d.a, d.b));
         }
         output::line(match (breaks, all.is_empty()) {
             (true, _) => "members of these stacks do not work together",
@@ -86,10 +96,11 @@ fn protocols(a: &Config, b: &Config) -> Vec<Difference> {
         let optional = OPTIONAL.iter().find(|(name, _)| *name == p);
         Difference {
             breaks: optional.is_none(),
-            what: p.to_owned(),
+            subject: p.to_owned(),
             a: a.to_owned(),
             b: b.to_owned(),
-            why: optional.map_or("all members must have it, or none", |(_, why)| why),
+            consequence: optional
+                .map_or("required on all members or on none", |(_, consequence)| consequence),
         }
     };
     let mut all: Vec<Difference> =
@@ -98,7 +109,8 @@ fn protocols(a: &Config, b: &Config) -> Vec<Difference> {
     all
 }
 
-/// The order of protocols decides what they see; on the wire it does not show.
+/// Compares the order of the protocols, which affects the messages each one sees but not the wire
+/// format.
 fn order(a: &Config, b: &Config) -> Option<Difference> {
     let common = |x: &Config, y: &Config| -> Vec<&'static str> {
         let other = y.protocols();
@@ -108,10 +120,10 @@ fn order(a: &Config, b: &Config) -> Option<Difference> {
     let at = (0..a.len()).find(|i| a[*i] != b[*i])?;
     Some(Difference {
         breaks: false,
-        what: "order".to_owned(),
+        subject: "order".to_owned(),
         a: a[at..].join(" "),
         b: b[at..].join(" "),
-        why: "from the bottom up",
+        consequence: "from the bottom up",
     })
 }
 
@@ -121,23 +133,24 @@ fn values(a: &Config, b: &Config) -> Vec<Difference> {
         b.iter().find(|t| t.protocol == s.protocol && t.attribute == s.attribute).cloned()
     };
     let differing = |s: Setting| {
-        let t = counterpart(&s).filter(|t| in_effect(t) != in_effect(&s))?;
-        let meant = |(p, a, _): &&(&str, &str, &str)| *p == s.protocol && *a == s.attribute;
-        let alike = ALIKE.iter().find(meant);
-        let better = BETTER_ALIKE.iter().find(meant);
+        let t = counterpart(&s).filter(|t| effective_value(t) != effective_value(&s))?;
+        let is_same_attribute =
+            |(p, a, _): &&(&str, &str, &str)| *p == s.protocol && *a == s.attribute;
+        let must_match = MUST_MATCH.iter().find(is_same_attribute);
+        let should_match = SHOULD_MATCH.iter().find(is_same_attribute);
         Some(Difference {
-            breaks: alike.is_some(),
-            what: format!("{}.{}", s.protocol, s.attribute),
+            breaks: must_match.is_some(),
+            subject: format!("{}.{}", s.protocol, s.attribute),
             a: s.value,
             b: t.value,
-            why: alike.or(better).map_or("", |(.., why)| why),
+            consequence: must_match.or(should_match).map_or("", |(.., consequence)| consequence),
         })
     };
     a.explain().into_iter().filter_map(differing).collect()
 }
 
-/// The value that an attribute without one has in the end.
-fn in_effect(s: &Setting) -> &str {
+/// Returns the effective value, substituting the built-in default for an empty one.
+fn effective_value(s: &Setting) -> &str {
     match (s.protocol.as_str(), s.attribute.as_str(), s.value.as_str()) {
         ("UDP", "mcast_addr", "") => "239.8.8.8",
         (_, _, value) => value,

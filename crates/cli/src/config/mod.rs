@@ -1,4 +1,4 @@
-//! The command `config`: stack files checked, explained, shown, converted and compared.
+//! `config`: checks, explains, shows, converts and compares stack files.
 
 mod diff;
 
@@ -9,7 +9,7 @@ use rgroups::protocol::Registry;
 use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity};
 use serde_json::json;
 
-/// The stack when none is named.
+/// The stack used without `--config`.
 const DEFAULT: &str = "udp.xml";
 
 /// Runs the command.
@@ -67,11 +67,11 @@ fn check(file: &str, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
     let (errors, warnings, notes) = (n(Severity::Error), n(Severity::Warning), n(Severity::Note));
     if json {
         let findings: Vec<_> = report.findings().iter().map(finding).collect();
-        let told = json!({
+        let object = json!({
             "schema": 1, "file": file, "errors": errors, "warnings": warnings, "notes": notes,
             "protocols": protocols, "findings": findings,
         });
-        output::line(&told.to_string());
+        output::line(&object.to_string());
     } else {
         let text = report.to_string();
         if !text.is_empty() {
@@ -90,15 +90,16 @@ fn summary(file: &str, report: &ConfigReport, protocols: usize) -> String {
     };
     let all = [Severity::Error, Severity::Warning, Severity::Note];
     let counts: Vec<String> = all.into_iter().filter_map(some).collect();
-    let what = match (report.is_refused(), counts.is_empty()) {
+    let verdict = match (report.is_refused(), counts.is_empty()) {
         (true, _) => format!("cannot be used: {}", counts.join(", ")),
-        (false, true) => format!("{protocols} protocols, nothing to say against it"),
+        (false, true) => format!("{protocols} protocols, no problems found"),
         (false, false) => format!("{protocols} protocols, can be used; {}", counts.join(", ")),
     };
-    format!("{file}: {what}")
+    format!("{file}: {verdict}")
 }
 
-/// Explains a stack, one of its protocols, or a protocol that is not in it by its defaults.
+/// Explains the stack, one protocol or one attribute. A protocol that is not in the stack is shown
+/// with its defaults.
 fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failure> {
     let (protocol, attribute) = match what.map(|w| w.split_once('.').unwrap_or((w, ""))) {
         None => (None, ""),
@@ -111,9 +112,9 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
                 let of = all.iter().find(|s| s.attribute.eq_ignore_ascii_case(p));
                 let hint = match of {
                     Some(s) => format!("{}.{} is an attribute", s.protocol, s.attribute),
-                    None => "all protocols: rgroups config protocols".to_owned(),
+                    None => "list all protocols with: rgroups config protocols".to_owned(),
                 };
-                Failure::config(format!("there is no protocol {p:?}")).hint(hint)
+                Failure::config(format!("unknown protocol {p:?}")).hint(hint)
             })?;
             let plan = rgroups_core::plan::StackPlan::new([default]);
             all = Config::from_plan(plan).explain();
@@ -129,7 +130,7 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
             let near =
                 rgroups_core::types::attributes::nearest(wanted, names.iter().map(String::as_str));
             let hint = near.map_or_else(
-                || format!("it has: {}", names.join(", ")),
+                || format!("available attributes: {}", names.join(", ")),
                 |n| format!("did you mean {n:?}?"),
             );
             let protocol = protocol.unwrap_or_default();
@@ -143,7 +144,7 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
         output::line(&json!({"schema": 1, "settings": all}).to_string());
     } else {
         let long = protocol.is_some();
-        all.iter().for_each(|s| output::line(&told(s, long)));
+        all.iter().for_each(|s| output::line(&format_setting(s, long)));
     }
     Ok(0)
 }
@@ -155,7 +156,7 @@ fn setting(s: &Setting) -> serde_json::Value {
     })
 }
 
-fn told(s: &Setting, long: bool) -> String {
+fn format_setting(s: &Setting, long: bool) -> String {
     let name = format!("{}.{}", s.protocol, s.attribute);
     let value = if s.value.is_empty() { "-" } else { &s.value };
     let line = format!("{name:<36} {value:<14} {}", s.origin);

@@ -1,4 +1,4 @@
-//! Capture files: pcap and pcapng, any byte order. Memory stays at one block of the file.
+//! Reads pcap and pcapng files in either byte order, holding one block in memory at a time.
 
 use pcap_parser::pcapng::Block;
 use pcap_parser::traits::PcapNGPacketBlock;
@@ -8,48 +8,48 @@ use std::io::Read;
 /// One captured packet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Captured<'a> {
-    /// From 1, as other tools number them.
+    /// The packet number, starting at 1 as in other tools.
     pub(crate) number: u64,
-    /// Since 1970; `None` where the file does not tell.
+    /// The capture time, if the file records it.
     pub(crate) time: Option<Stamp>,
-    /// What the bytes start with: a number of the list at tcpdump.org/linktypes.html.
+    /// The link-layer type, as listed at tcpdump.org/linktypes.html.
     pub(crate) link: i32,
     pub(crate) data: &'a [u8],
-    /// How long it was before the capture cut it.
+    /// The length of the packet before the capture truncated it, in bytes.
     pub(crate) original: usize,
 }
 
-/// A point in time: seconds and nanoseconds since 1970.
+/// A Unix timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) secs: u64,
     pub(crate) nanos: u32,
 }
 
-/// Why a file cannot be read on.
+/// An error that prevents reading the rest of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unreadable {
-    /// Offset in the file.
+    /// The byte offset in the file.
     pub(crate) at: usize,
     pub(crate) why: String,
 }
 
-/// The first capacity of the buffer.
+/// Initial buffer capacity, in bytes.
 const CAPACITY: usize = 1 << 16;
-/// No packet has a record larger than this; a length above it is garbage.
+/// Maximum record size in bytes; a greater length indicates corruption.
 const MAX_BLOCK: usize = 1 << 26;
 
-const MIDDLE: &str = "it ends in the middle of a record";
+const TRUNCATED: &str = "truncated record";
 
-/// What the reader has.
+/// The result of trying to read a record.
 enum Next {
-    /// A record of this size.
+    /// A complete record of this many bytes.
     Record(usize),
-    /// A part of one: more must be read.
+    /// A partial record; more input is needed.
     More,
 }
 
-/// How the times of one interface are written.
+/// The link type, timestamp format and snapshot length of a capture interface.
 #[derive(Clone, Copy, Debug)]
 struct Interface {
     link: i32,
@@ -58,7 +58,7 @@ struct Interface {
     snaplen: usize,
 }
 
-/// Whether these are the first bytes of a capture file.
+/// Returns whether `start` begins with the magic number of a capture file.
 pub(crate) fn is_capture(start: &[u8]) -> bool {
     const MAGICS: [[u8; 4]; 6] = [
         [0xa1, 0xb2, 0xc3, 0xd4],
@@ -71,7 +71,7 @@ pub(crate) fn is_capture(start: &[u8]) -> bool {
     MAGICS.iter().any(|m| start.starts_with(m))
 }
 
-/// Hands every packet to `each`. What was read before an error has been handed over.
+/// Calls `each` for every packet. On error, all preceding packets have been passed to it.
 pub(crate) fn read(
     file: impl Read + Send,
     mut each: impl FnMut(Captured<'_>),
@@ -80,9 +80,9 @@ pub(crate) fn read(
     let mut reader = match create_reader(CAPACITY, file) {
         Ok(r) => r,
         Err(PcapError::Eof) => return fail(0, "the file is empty"),
-        Err(PcapError::ReadError) => return fail(0, "the system could not read it"),
+        Err(PcapError::ReadError) => return fail(0, "read error"),
         Err(PcapError::Incomplete(_) | PcapError::UnexpectedEof) => {
-            return fail(0, "it ends within its header");
+            return fail(0, "truncated file header");
         }
         Err(_) => return fail(0, "neither pcap nor pcapng"),
     };
@@ -99,22 +99,22 @@ pub(crate) fn read(
             }
             Err(PcapError::Eof) => return Ok(()),
             Err(PcapError::Incomplete(_) | PcapError::BufferTooSmall) => Next::More,
-            Err(PcapError::UnexpectedEof) => return fail(at, MIDDLE),
-            Err(PcapError::ReadError) => return fail(at, "the system could not read it"),
-            Err(_) => return fail(at, "this is no record of a capture file"),
+            Err(PcapError::UnexpectedEof) => return fail(at, TRUNCATED),
+            Err(PcapError::ReadError) => return fail(at, "read error"),
+            Err(_) => return fail(at, "invalid capture record"),
         };
         let Next::Record(size) = next else {
             let before = reader.data().len();
             if reader.reader_exhausted() {
-                return fail(at, MIDDLE);
+                return fail(at, TRUNCATED);
             }
             if reader.refill().is_err() {
-                return fail(at, "the system could not read it");
+                return fail(at, "read error");
             }
             if reader.data().len() == before && !reader.reader_exhausted() {
                 capacity *= 2;
                 if capacity > MAX_BLOCK || !reader.grow(capacity) {
-                    return fail(at, "a record is longer than any packet");
+                    return fail(at, "record exceeds the maximum size");
                 }
             }
             continue;
@@ -130,13 +130,13 @@ fn packet(
     each: &mut impl FnMut(Captured<'_>),
 ) -> Result<(), String> {
     let interface = |interfaces: &[Interface], id: usize| {
-        interfaces.get(id).copied().ok_or_else(|| format!("no interface {id} was described before"))
+        interfaces.get(id).copied().ok_or_else(|| format!("reference to undefined interface {id}"))
     };
     match block {
         PcapBlockOwned::LegacyHeader(h) => {
             let nanoseconds = h.is_nanosecond_precision();
             let per_second = if nanoseconds { 1_000_000_000 } else { 1_000_000 };
-            // The upper bits tell of checksums behind the packets, which the lengths exclude.
+            // The upper bits describe trailing checksums, which the packet lengths exclude.
             let link = h.network.0 & 0xffff;
             interfaces.push(Interface { link, offset: 0, per_second, snaplen: usize::MAX });
         }
@@ -148,7 +148,7 @@ fn packet(
             let (data, original) = (p.data, p.origlen as usize);
             each(Captured { number: *number, time, link: i.link, data, original });
         }
-        // The interfaces of a section are its own.
+        // Interface ids are local to a section.
         PcapBlockOwned::NG(Block::SectionHeader(_)) => interfaces.clear(),
         PcapBlockOwned::NG(Block::InterfaceDescription(d)) => interfaces.push(Interface {
             link: d.linktype.0,
@@ -168,7 +168,7 @@ fn packet(
         PcapBlockOwned::NG(Block::SimplePacket(p)) => {
             let i = interface(interfaces, 0)?;
             *number += 1;
-            // The block pads its data and tells only the length before the cut.
+            // The block pads its data and records only the length before truncation.
             let original = p.origlen as usize;
             let data = &p.data[..p.data.len().min(original).min(i.snaplen)];
             each(Captured { number: *number, time: None, link: i.link, data, original });

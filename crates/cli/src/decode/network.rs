@@ -1,5 +1,5 @@
-//! From captured bytes to datagrams and segments: link headers, IPv4 and IPv6, fragments put
-//! together. What is no UDP or TCP is counted by its reason.
+//! Extracts UDP datagrams and TCP segments from captured packets: parses link-layer, IPv4 and IPv6
+//! headers and reassembles IP fragments. Other packets are skipped with a reason.
 
 use super::capture::Captured;
 use bytes::{Bytes, BytesMut};
@@ -8,41 +8,41 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-/// Source and destination.
+/// The source and destination of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Ends {
+pub(crate) struct Endpoints {
     pub(crate) from: SocketAddr,
     pub(crate) to: SocketAddr,
 }
 
-impl Ends {
-    /// The other direction.
-    pub(crate) fn back(self) -> Ends {
-        Ends { from: self.to, to: self.from }
+impl Endpoints {
+    /// Returns the reverse direction.
+    pub(crate) fn back(self) -> Endpoints {
+        Endpoints { from: self.to, to: self.from }
     }
 }
 
-impl fmt::Display for Ends {
+impl fmt::Display for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} > {}", self.from, self.to)
     }
 }
 
-/// What one packet brought.
+/// The contents of a captured packet.
 #[derive(Debug)]
-pub(crate) enum Arrived {
+pub(crate) enum Contents {
     Datagram {
-        ends: Ends,
+        ends: Endpoints,
         payload: Bytes,
     },
     Segment {
-        ends: Ends,
+        ends: Endpoints,
         segment: Segment,
     },
-    /// A fragment; the others are not there yet.
-    Part,
-    /// Nothing that can be looked into, and why.
-    Nothing(String),
+    /// A fragment of a datagram that is still incomplete.
+    Incomplete,
+    /// A packet that is skipped, with the reason.
+    Skipped(String),
 }
 
 /// A TCP segment.
@@ -53,38 +53,38 @@ pub(crate) struct Segment {
     pub(crate) ack: bool,
     pub(crate) fin: bool,
     pub(crate) payload: Bytes,
-    /// Bytes of the payload that the capture did not keep.
+    /// The number of payload bytes that the capture truncated.
     pub(crate) cut: usize,
 }
 
-/// Whose fragment: addresses, protocol, identification.
+/// Identifies a fragmented datagram: source, destination, protocol and IP identification.
 type FragmentKey = (IpAddr, IpAddr, u8, u32);
 
 #[derive(Debug, Default)]
 struct Parts {
-    /// By offset.
+    /// The fragments, by byte offset.
     parts: BTreeMap<usize, Bytes>,
-    /// Known when the last one is there.
+    /// The total length, known once the last fragment has arrived.
     total: Option<usize>,
 }
 
-/// Puts fragments together.
+/// Reassembles IP fragments.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     fragments: BTreeMap<FragmentKey, Parts>,
 }
 
-/// As many datagrams may wait for fragments; beyond it the capture is one of losses, and the
-/// waiting ones are given up.
+/// Maximum number of incomplete datagrams. More indicate a lossy capture, and pending ones are
+/// evicted.
 const MAX_WAITING: usize = 4096;
 
 impl Network {
-    /// Looks into one captured packet.
-    pub(crate) fn packet(&mut self, c: &Captured<'_>) -> Arrived {
+    /// Parses one captured packet.
+    pub(crate) fn packet(&mut self, c: &Captured<'_>) -> Contents {
         let cut = c.original.saturating_sub(c.data.len());
         let sliced = match link(c.link, c.data) {
             Ok(s) => s,
-            Err(why) => return Arrived::Nothing(why),
+            Err(why) => return Contents::Skipped(why),
         };
         let (src, dst, fragment, payload) = match &sliced.net {
             Some(LaxNetSlice::Ipv4(ip)) => {
@@ -108,22 +108,22 @@ impl Network {
                 let (src, dst) = (h.source_addr().into(), h.destination_addr().into());
                 (src, dst, fragment, ip.payload())
             }
-            Some(LaxNetSlice::Arp(_)) => return Arrived::Nothing("ARP".into()),
-            None => return Arrived::Nothing("no IP".into()),
+            Some(LaxNetSlice::Arp(_)) => return Contents::Skipped("ARP".into()),
+            None => return Contents::Skipped("not IP".into()),
         };
         let ip_number = payload.ip_number;
         let bytes = Bytes::copy_from_slice(payload.payload);
         let whole = match fragment {
             None => bytes,
             Some(_) if cut > 0 => {
-                return Arrived::Nothing(format!(
+                return Contents::Skipped(format!(
                     "a fragment of which {cut} bytes were not captured"
                 ));
             }
             Some((id, offset, more)) => {
                 match self.part((src, dst, ip_number.0, id), offset, more, bytes) {
                     Some(whole) => whole,
-                    None => return Arrived::Part,
+                    None => return Contents::Incomplete,
                 }
             }
         };
@@ -141,7 +141,7 @@ impl Network {
         waiting.parts.insert(at, bytes);
         let mut whole = BytesMut::new();
         for (offset, part) in &waiting.parts {
-            // A part that was sent twice may overlap; a hole is one that has not come.
+            // Duplicate fragments may overlap; a gap means that a fragment is still missing.
             let seen = whole.len().checked_sub(*offset)?;
             whole.extend_from_slice(part.get(seen..).unwrap_or_default());
         }
@@ -152,14 +152,14 @@ impl Network {
         Some(whole.freeze())
     }
 
-    /// Datagrams of which fragments are missing: from, to, how many bytes are there.
+    /// Returns the source, destination and received byte count of each incomplete datagram.
     pub(crate) fn incomplete(&self) -> impl Iterator<Item = (IpAddr, IpAddr, usize)> {
         let size = |p: &Parts| p.parts.values().map(Bytes::len).sum();
         self.fragments.iter().map(move |((src, dst, ..), p)| (*src, *dst, size(p)))
     }
 }
 
-/// Takes the link header away.
+/// Parses a packet that starts with a link-layer header of type `link`.
 fn link(link: i32, data: &[u8]) -> Result<LaxSlicedPacket<'_>, String> {
     const NULL: i32 = 0;
     const ETHERNET: i32 = 1;
@@ -174,20 +174,22 @@ fn link(link: i32, data: &[u8]) -> Result<LaxSlicedPacket<'_>, String> {
     };
     let ip = |at: usize| {
         let data = data.get(at..).ok_or("shorter than its link header")?;
-        LaxSlicedPacket::from_ip(data).map_err(|e| format!("no IP: {e}"))
+        LaxSlicedPacket::from_ip(data).map_err(|e| format!("invalid IP packet: {e}"))
     };
     match link {
-        ETHERNET => LaxSlicedPacket::from_ethernet(data).map_err(|e| format!("no Ethernet: {e}")),
+        ETHERNET => {
+            LaxSlicedPacket::from_ethernet(data).map_err(|e| format!("invalid Ethernet frame: {e}"))
+        }
         NULL | LOOP => ip(4),
         COOKED => ether_type(14, 16),
         COOKED2 => ether_type(0, 20),
         n if RAW.contains(&n) => ip(0),
-        n => Err(format!("link type {n} is not known here")),
+        n => Err(format!("unsupported link type {n}")),
     }
 }
 
-fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize) -> Arrived {
-    let ends = |from: u16, to: u16| Ends {
+fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize) -> Contents {
+    let ends = |from: u16, to: u16| Endpoints {
         from: SocketAddr::new(src, from),
         to: SocketAddr::new(dst, to),
     };
@@ -195,32 +197,32 @@ fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize
         IpNumber::UDP => {
             const HEADER: usize = 8;
             if data.len() < HEADER {
-                return Arrived::Nothing("UDP shorter than its header".into());
+                return Contents::Skipped("UDP shorter than its header".into());
             }
             let word = |at| u16::from_be_bytes([data[at], data[at + 1]]);
             let ends = ends(word(0), word(2));
             if cut > 0 {
-                return Arrived::Nothing(format!(
+                return Contents::Skipped(format!(
                     "udp {ends}: {cut} bytes of the datagram were not captured"
                 ));
             }
-            // Zero stands for a length that is beyond the field.
+            // A length of zero means that the datagram is too large for the length field.
             let length = match usize::from(word(4)) {
                 n if n >= HEADER => n.min(data.len()),
                 _ => data.len(),
             };
-            Arrived::Datagram { ends, payload: data.slice(HEADER..length) }
+            Contents::Datagram { ends, payload: data.slice(HEADER..length) }
         }
         IpNumber::TCP => match TcpSlice::from_slice(&data) {
             Ok(tcp) => {
                 let ends = ends(tcp.source_port(), tcp.destination_port());
                 let payload = data.slice(tcp.header_slice().len()..);
                 let (seq, syn, ack, fin) = (tcp.sequence_number(), tcp.syn(), tcp.ack(), tcp.fin());
-                Arrived::Segment { ends, segment: Segment { seq, syn, ack, fin, payload, cut } }
+                Contents::Segment { ends, segment: Segment { seq, syn, ack, fin, payload, cut } }
             }
-            Err(e) => Arrived::Nothing(format!("no TCP: {e}")),
+            Err(e) => Contents::Skipped(format!("invalid TCP segment: {e}")),
         },
-        other => Arrived::Nothing(match other.keyword_str() {
+        other => Contents::Skipped(match other.keyword_str() {
             Some(name) => format!("{name} over IP"),
             None => format!("protocol {} over IP", other.0),
         }),

@@ -1,8 +1,8 @@
-//! Printing what was decoded, and at the end what was not.
+//! Prints decoded items, followed by a summary of the traffic that was not decoded.
 
 use super::capture::Stamp;
-use super::network::Ends;
-use super::speech::{Said, monitor_message};
+use super::classify::{Item, monitor_message};
+use super::network::Endpoints;
 use super::streams::Unread;
 use super::tree;
 use crate::output;
@@ -10,25 +10,25 @@ use rgroups_wire::show::show_message;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Where something was said.
+/// The position of an item in the capture.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    /// Number of the packet that completed it.
+pub(crate) struct Position {
+    /// The number of the packet that completed the item.
     pub(crate) number: u64,
     pub(crate) time: Option<Stamp>,
     pub(crate) via: &'static str,
-    pub(crate) ends: Ends,
+    pub(crate) ends: Endpoints,
 }
 
-/// Prints as things come.
+/// Prints items as they are decoded and accumulates the summary.
 #[derive(Debug)]
 pub(crate) struct Report {
     json: bool,
     first: Option<Stamp>,
     packets: u64,
-    /// By form, how many.
+    /// The number of decoded items, by kind.
     decoded: BTreeMap<&'static str, u64>,
-    /// What says nothing here, by where and why: how often, how many bytes.
+    /// Occurrences and bytes of skipped traffic, by location and reason.
     unread: BTreeMap<(String, String), (u64, usize)>,
     undecodable: Vec<String>,
 }
@@ -45,16 +45,16 @@ impl Report {
         }
     }
 
-    /// A packet of the capture.
+    /// Counts a captured packet.
     pub(crate) fn packet(&mut self, time: Option<Stamp>) {
         self.packets += 1;
         self.first = self.first.or(time);
     }
 
-    /// Something was said.
-    pub(crate) fn said(&mut self, at: Place, bytes: Option<usize>, said: &Said) {
-        let (kind, tree) = tree::json(said);
-        if let Said::Undecodable(why) = said {
+    /// Prints and counts an item.
+    pub(crate) fn item(&mut self, at: Position, bytes: Option<usize>, item: &Item) {
+        let (kind, tree) = tree::json(item);
+        if let Item::Undecodable(why) = item {
             self.undecodable.push(format!("#{} {} {}: {why}", at.number, at.via, at.ends));
         } else {
             *self.decoded.entry(kind).or_default() += 1;
@@ -79,27 +79,28 @@ impl Report {
             head += &format!(", {n} bytes");
         }
         output::line(&head);
-        for line in text(said).lines() {
+        for line in text(item).lines() {
             output::line(&format!("  {line}"));
         }
     }
 
-    /// Bytes of a stream say nothing here.
-    pub(crate) fn unread(&mut self, at: Place, unread: &Unread) {
+    /// Records stream bytes that were skipped.
+    pub(crate) fn unread(&mut self, at: Position, unread: &Unread) {
         let entry = self.unread.entry((format!("{} {}", at.via, at.ends), unread.why.into()));
         let (times, bytes) = entry.or_default();
         *times += 1;
         *bytes += unread.bytes;
     }
 
-    /// A packet says nothing here.
-    pub(crate) fn nothing(&mut self, place: String, why: String, size: usize) {
+    /// Records a packet that was skipped.
+    pub(crate) fn skipped(&mut self, place: String, why: String, size: usize) {
         let (times, bytes) = self.unread.entry((place, why)).or_default();
         *times += 1;
         *bytes += size;
     }
 
-    /// The end. True if something that claims to be JGroups could not be decoded.
+    /// Prints the summary. Returns whether any data looked like JGroups traffic but could not be
+    /// decoded.
     pub(crate) fn finish(self) -> bool {
         if self.json {
             let unread = self.unread.iter().map(|((place, why), (times, bytes))| {
@@ -118,11 +119,11 @@ impl Report {
         let decoded = if decoded.is_empty() { "nothing".to_owned() } else { decoded.join(", ") };
         output::line(&format!("{} packets captured; decoded: {decoded}", self.packets));
         if !self.undecodable.is_empty() {
-            output::line("looks like JGroups and could not be decoded:");
+            output::line("looks like JGroups but could not be decoded:");
             self.undecodable.iter().for_each(|u| output::line(&format!("  {u}")));
         }
         if !self.unread.is_empty() {
-            output::line("not looked into:");
+            output::line("skipped:");
             for ((place, why), (times, bytes)) in &self.unread {
                 let place = if place.is_empty() { String::new() } else { format!("{place}: ") };
                 output::line(&format!("  {place}{why} ({times} times, {bytes} bytes)"));
@@ -132,30 +133,30 @@ impl Report {
     }
 }
 
-/// The tree of one thing as text.
-pub(crate) fn text(said: &Said) -> String {
-    match said {
-        Said::Packet(frame) => {
+/// Formats an item as a text tree.
+pub(crate) fn text(item: &Item) -> String {
+    match item {
+        Item::Packet(frame) => {
             let mut tree = rgroups_wire::show_frame(frame);
             if !frame.version.compatible() {
-                tree.push_str("! members of 5.5 drop packets of this version\n");
+                tree.push_str("! 5.5 members drop packets of this version\n");
             }
             tree
         }
-        Said::Handshake(h) => format!("handshake: version {}, from {}", h.version, h.peer),
-        Said::GracefulClose => "graceful close".into(),
-        Said::Monitor(f) => format!("FD_SOCK2\n{}", show_message(&monitor_message(f))),
-        Said::Mping(m) => format!("MPING\n{}", show_message(m)),
-        Said::ProbeRequest { passcode, text } => {
+        Item::Handshake(h) => format!("handshake: version {}, from {}", h.version, h.peer),
+        Item::GracefulClose => "graceful close".into(),
+        Item::Monitor(f) => format!("FD_SOCK2\n{}", show_message(&monitor_message(f))),
+        Item::Mping(m) => format!("MPING\n{}", show_message(m)),
+        Item::ProbeRequest { passcode, text } => {
             let with = if *passcode { " with a passcode" } else { "" };
             format!("probe request{with}: {}", output::escaped(text))
         }
-        Said::ProbeResponse(text) => {
+        Item::ProbeResponse(text) => {
             let lines: Vec<String> =
                 text.lines().map(|l| format!("  {}", output::escaped(l))).collect();
             format!("probe response:\n{}", lines.join("\n"))
         }
-        Said::Undecodable(why) => format!("! cannot be decoded: {why}"),
+        Item::Undecodable(why) => format!("! cannot be decoded: {why}"),
     }
 }
 

@@ -1,28 +1,28 @@
-//! What was decoded as JSON: the same tree as the text has, with names for its parts.
+//! Converts decoded items to JSON, with the same structure as the text form.
 
-use super::speech::{Said, monitor_message};
+use super::classify::{Item, monitor_message};
 use rgroups_wire::show::meaning;
 use rgroups_wire::{Address, Body, Flags, Frame, FrameBody, Message};
 use serde_json::{Value, json};
 
-/// How many levels of messages in messages are shown, as in the text form.
+/// Maximum depth of nested messages that is shown, as in the text form.
 const MAX_LEVELS: usize = 8;
 
-/// The name of the form, and its parts.
-pub(crate) fn json(said: &Said) -> (&'static str, Value) {
-    match said {
-        Said::Packet(f) => ("packet", packet(f)),
-        Said::Handshake(h) => {
+/// Returns the name of the item's kind and its fields.
+pub(crate) fn json(item: &Item) -> (&'static str, Value) {
+    match item {
+        Item::Packet(f) => ("packet", packet(f)),
+        Item::Handshake(h) => {
             ("handshake", json!({"version": h.version.to_string(), "peer": h.peer.to_string()}))
         }
-        Said::GracefulClose => ("graceful_close", json!({})),
-        Said::Monitor(f) => ("fd_sock2", json!({"message": message(&monitor_message(f), 0)})),
-        Said::Mping(m) => ("mping", json!({"message": message(m, 0)})),
-        Said::ProbeRequest { passcode, text } => {
+        Item::GracefulClose => ("graceful_close", json!({})),
+        Item::Monitor(f) => ("fd_sock2", json!({"message": message(&monitor_message(f), 0)})),
+        Item::Mping(m) => ("mping", json!({"message": message(m, 0)})),
+        Item::ProbeRequest { passcode, text } => {
             ("probe_request", json!({"passcode": passcode, "text": text}))
         }
-        Said::ProbeResponse(text) => ("probe_response", json!({"text": text})),
-        Said::Undecodable(why) => ("undecodable", json!({"reason": why})),
+        Item::ProbeResponse(text) => ("probe_response", json!({"text": text})),
+        Item::Undecodable(why) => ("undecodable", json!({"reason": why})),
     }
 }
 

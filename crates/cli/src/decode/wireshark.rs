@@ -1,19 +1,18 @@
-//! `decode --wireshark`: a dissector in Lua, written from the tables of `rgroups-wire`: protocol
-//! ids, header classes with their layouts, message types and flags. Nothing of them is written down
-//! a second time here.
+//! `decode --wireshark`: generates a Lua dissector from the tables in `rgroups-wire` (protocol ids,
+//! header classes and layouts, message types, flags), so that none of them is duplicated here.
 
 use rgroups_wire::header::class;
 use rgroups_wire::layout::{Field, Form, LAYOUTS, Names, When};
 use rgroups_wire::{Body, Flags, ProtId, Version};
 use std::fmt::Write;
 
-/// What does not depend on the tables: how they are read, and what is shown.
+/// The table-independent part of the dissector: its parsing and display code.
 const TEMPLATE: &str = include_str!("jgroups.lua");
-const PLACE: &str = "--@TABLES@\n";
+const PLACEHOLDER: &str = "--@TABLES@\n";
 
-/// The script.
+/// Returns the dissector's source code.
 pub(crate) fn script() -> String {
-    TEMPLATE.replacen(PLACE, &tables(), 1)
+    TEMPLATE.replacen(PLACEHOLDER, &tables(), 1)
 }
 
 fn tables() -> String {
@@ -79,7 +78,7 @@ fn entries(names: Names) -> String {
     names.iter().map(|(n, name)| format!("[{n}] = \"{name}\"")).collect::<Vec<_>>().join(", ")
 }
 
-/// The name of the Lua function that reads it.
+/// Returns the name of the Lua function that reads a field of this form.
 fn form(f: &Form) -> &'static str {
     match f {
         Form::U8(_) => "u8",
@@ -111,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_id_of_the_wire_format_is_in_the_script() {
+    fn script_contains_every_wire_id() {
         let script = script();
         for p in ProtId::ALL {
             let name = p.name().expect("it has a name");
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_has_a_function_that_reads_it() {
+    fn every_form_has_a_reader() {
         let script = script();
         let forms = LAYOUTS.iter().flat_map(|l| l.fields).map(|f| form(&f.form));
         for name in forms.filter(|f| !["opt", "list"].contains(f)) {

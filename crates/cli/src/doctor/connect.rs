@@ -1,6 +1,6 @@
-//! Asking members over TCP: who listens at an address, and what they are.
+//! Discovery over TCP: finds out whether a member listens at an address, and identifies it.
 
-use super::talk::{Heard, Voice};
+use super::discovery::{Observed, Requester};
 use bytes::Bytes;
 use rgroups_wire::tcp::{
     Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
@@ -10,101 +10,109 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// Connecting within a network takes less; beyond it nobody would want a member.
+/// Connect timeout. A host that takes longer is too distant to be a useful member.
 const CONNECT: Duration = Duration::from_secs(1);
-/// A frame of discovery is small.
+/// Maximum frame size in bytes; discovery frames are small.
 const MAX_FRAME: usize = 1 << 20;
 
-/// What is at an address.
+/// The result of probing an address.
 #[derive(Debug)]
-pub(crate) enum There {
-    /// Nobody.
-    Nobody,
-    /// The connection was not made in time: a firewall, or no such host.
-    Silent,
-    /// A member; what it said.
-    Member(Heard),
-    /// It took the connection and closed it at our handshake, as members of other versions do.
+pub(crate) enum Outcome {
+    /// The connection was refused.
+    Refused,
+    /// Connecting failed for another reason, usually a timeout: a firewall, or no such host.
+    Unreachable,
+    /// A member responded with this traffic.
+    Member(Observed),
+    /// The peer accepted the connection and closed it after the handshake, as members of other
+    /// versions do.
     Closed,
-    /// It took the connection and said nothing that we understand.
-    Mute,
+    /// The peer accepted the connection but sent nothing recognizable.
+    Unresponsive,
 }
 
-/// Asks every address at the same time.
-pub(crate) fn ask(
+/// Probes all addresses concurrently.
+pub(crate) fn probe(
     addresses: &[SocketAddr],
     own: IpAddr,
     cluster: &str,
     time: Duration,
-) -> Vec<(SocketAddr, There)> {
+) -> Vec<(SocketAddr, Outcome)> {
     std::thread::scope(|scope| {
-        let asked: Vec<_> = addresses
+        let probes: Vec<_> = addresses
             .iter()
-            .map(|to| (*to, scope.spawn(move || one(*to, own, cluster, time))))
+            .map(|to| (*to, scope.spawn(move || probe_one(*to, own, cluster, time))))
             .collect();
-        asked.into_iter().map(|(to, t)| (to, t.join().unwrap_or(There::Mute))).collect()
+        probes.into_iter().map(|(to, t)| (to, t.join().unwrap_or(Outcome::Unresponsive))).collect()
     })
 }
 
-fn one(to: SocketAddr, own: IpAddr, cluster: &str, time: Duration) -> There {
+fn probe_one(to: SocketAddr, own: IpAddr, cluster: &str, time: Duration) -> Outcome {
     let mut stream = match TcpStream::connect_timeout(&to, CONNECT) {
         Ok(s) => s,
-        Err(e) if e.kind() == ErrorKind::ConnectionRefused => return There::Nobody,
-        Err(_) => return There::Silent,
+        Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Outcome::Refused,
+        Err(_) => return Outcome::Unreachable,
     };
-    // Members answer on the connection of whoever asked; the address tells connections apart, and
-    // nobody else has this port.
-    let Ok(local) = stream.local_addr() else { return There::Mute };
+    // Members respond on the requester's connection, which they identify by the advertised address.
+    // The local port makes that address unique.
+    let Ok(local) = stream.local_addr() else { return Outcome::Unresponsive };
     let physical = SocketAddr::new(own, local.port());
-    let voice = Voice::new(physical, cluster, ProtId::TCPPING);
-    let request = voice.request(Some(to));
+    let requester = Requester::new(physical, cluster, ProtId::TCPPING);
+    let request = requester.request(Some(to));
     let handshake = Handshake { version: Version::CURRENT, peer: IpAddress::from(physical) };
     let mut bytes = handshake.to_bytes().to_vec();
     encode_frame_length(request.len(), &mut bytes);
     bytes.extend_from_slice(&request);
     if stream.write_all(&bytes).is_err() {
-        return There::Closed;
+        return Outcome::Closed;
     }
-    let heard = answers(&mut stream, to, &voice, time);
-    let mut goodbye = Vec::new();
-    encode_graceful_close(&mut goodbye);
-    // Whoever has closed already needs no announcement.
-    let _ = stream.write_all(&goodbye);
-    heard
+    let observed = read_responses(&mut stream, to, &requester, time);
+    let mut close = Vec::new();
+    encode_graceful_close(&mut close);
+    // The peer may already have closed the connection.
+    let _ = stream.write_all(&close);
+    observed
 }
 
-fn answers(stream: &mut TcpStream, to: SocketAddr, voice: &Voice, time: Duration) -> There {
+fn read_responses(
+    stream: &mut TcpStream,
+    to: SocketAddr,
+    requester: &Requester,
+    time: Duration,
+) -> Outcome {
     let end = Instant::now() + time;
-    let mut heard = Heard::default();
+    let mut observed = Observed::default();
     let mut decoder = StreamDecoder::connector(MAX_FRAME);
     let mut buffer = vec![0; 65_536];
-    let mut spoke = false;
+    let mut responded = false;
     loop {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() || stream.set_read_timeout(Some(left)).is_err() {
             break;
         }
         match stream.read(&mut buffer) {
-            Ok(0) if !spoke => return There::Closed,
+            Ok(0) if !responded => return Outcome::Closed,
             Ok(0) => break,
             Ok(n) => decoder.push(Bytes::copy_from_slice(&buffer[..n])),
-            Err(e) if e.kind() == ErrorKind::ConnectionReset && !spoke => return There::Closed,
+            Err(e) if e.kind() == ErrorKind::ConnectionReset && !responded => {
+                return Outcome::Closed;
+            }
             Err(_) => break,
         }
         loop {
             match decoder.next_item() {
                 Ok(Some(StreamItem::Frame(frame))) => {
-                    spoke = true;
-                    heard.packet(to, frame, voice.identity);
+                    responded = true;
+                    observed.packet(to, frame, requester.identity);
                 }
-                Ok(Some(StreamItem::Handshake(_) | StreamItem::GracefulClose)) => spoke = true,
+                Ok(Some(StreamItem::Handshake(_) | StreamItem::GracefulClose)) => responded = true,
                 Ok(None) => break,
-                Err(_) => return There::Mute,
+                Err(_) => return Outcome::Unresponsive,
             }
         }
-        if !heard.peers.is_empty() {
+        if !observed.peers.is_empty() {
             break;
         }
     }
-    if spoke { There::Member(heard) } else { There::Mute }
+    if responded { Outcome::Member(observed) } else { Outcome::Unresponsive }
 }

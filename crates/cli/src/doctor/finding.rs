@@ -1,20 +1,20 @@
-//! What the doctor found: one line each, with a remedy where there is something to do.
+//! The findings of `doctor`: one line each, with a remedy where there is one.
 
 use crate::output;
 use serde_json::{Value, json};
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// It works, and may not always.
+    /// A potential problem.
     Warn,
-    /// It does not work.
+    /// The check failed.
     Fail,
-    /// Worth knowing.
+    /// Additional information.
     Note,
-    /// Somebody who is there.
+    /// A member or cluster that was detected.
     Seen,
 }
 
@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-/// One line.
+/// The result of one check.
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
     pub(crate) kind: Kind,
@@ -41,24 +41,24 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    /// `text` must be safe to show: what peers chose is escaped by whoever writes it.
+    /// Creates a finding. The caller must escape any part of `text` that came from a peer.
     pub(crate) fn new(kind: Kind, topic: &'static str, text: impl Into<String>) -> Self {
         Self { kind, topic, text: text.into(), remedy: None, jgrp: None }
     }
 
-    /// With something to do.
+    /// Adds a remedy.
     pub(crate) fn remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = Some(remedy.into());
         self
     }
 
-    /// With the number of the message by which JGroups says the same.
+    /// Adds the code of the equivalent JGroups log message.
     pub(crate) fn jgrp(mut self, number: &'static str) -> Self {
         self.jgrp = Some(number);
         self
     }
 
-    /// As one or two lines.
+    /// Formats the finding, with the remedy on a second line.
     pub(crate) fn lines(&self) -> String {
         let jgrp = self.jgrp.map(|n| format!("   [{n}]")).unwrap_or_default();
         let mut lines = format!(" {:<5} {:<12} {}{jgrp}", self.kind.label(), self.topic, self.text);
@@ -76,7 +76,7 @@ impl Finding {
     }
 }
 
-/// Everything that was found, printed as it comes.
+/// Collects findings. In text mode, each is printed as it is added.
 #[derive(Debug)]
 pub(crate) struct Findings {
     json: bool,
@@ -103,14 +103,14 @@ impl Findings {
         self.all.iter().filter(|f| f.kind == kind).count()
     }
 
-    /// `2 failures, 1 warning`.
+    /// Returns a summary such as `2 failures, 1 warning`.
     pub(crate) fn verdict(&self) -> String {
-        let many = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
+        let plural = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
         let (failures, warnings) = (self.count(Kind::Fail), self.count(Kind::Warn));
-        format!("{}, {}", many(failures, "failure"), many(warnings, "warning"))
+        format!("{}, {}", plural(failures, "failure"), plural(warnings, "warning"))
     }
 
-    /// Prints the end. True if something does not work.
+    /// Prints the summary, or all findings as JSON. Returns whether any check failed.
     pub(crate) fn finish(&self) -> bool {
         let failures = self.count(Kind::Fail);
         if self.json {
@@ -126,7 +126,7 @@ impl Findings {
         failures > 0
     }
 
-    /// All lines as text, for a report.
+    /// Returns all findings as text, for a bug report.
     pub(crate) fn text(&self) -> String {
         let lines: Vec<String> = self.all.iter().map(Finding::lines).collect();
         lines.join("\n")

@@ -1,4 +1,4 @@
-//! What the host gives: the address, the interface, packet size, buffers, ports.
+//! Checks of the host's network resources: bind address, interface, MTU, socket buffers and ports.
 
 use super::finding::{Finding, Kind};
 use super::settings::{Settings, Transport};
@@ -7,7 +7,7 @@ use rgroups::{BindChoice, Config, Diagnose, NetInterface, interfaces};
 use socket2::{Domain, Socket, Type};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
-/// Finds the address as a member does.
+/// Selects the bind address the way a member does, and checks that it is usable.
 pub(crate) fn bind(
     config: &Config,
     settings: &Settings,
@@ -25,7 +25,7 @@ pub(crate) fn bind(
         }
     };
     let mut found = Vec::new();
-    // An address can be chosen without being there: a literal is taken as it is.
+    // A literal address is selected without checking that this host has it.
     match UdpSocket::bind((choice.ip, 0)) {
         Ok(_) => found.push(Finding::new(Kind::Ok, "bind", choice.to_string())),
         Err(e) => {
@@ -47,11 +47,11 @@ fn advertised(settings: &Settings, t: Transport) -> Option<Finding> {
     let external = settings.text(t.name(), "external_addr")?;
     let port = settings.value::<u16>(t.name(), "external_port").filter(|p| *p != 0);
     let port = port.map_or_else(String::new, |p| format!(":{p}"));
-    let text = format!("others are told {}{port} instead (external_addr)", escaped(external));
+    let text = format!("advertising {}{port} instead (external_addr)", escaped(external));
     Some(Finding::new(Kind::Note, "advertise", text))
 }
 
-/// Interfaces that are up and not used.
+/// Warns about other interfaces that are up but would not be used.
 fn others(choice: &BindChoice) -> Option<Finding> {
     let mut names: Vec<String> = interfaces()
         .into_iter()
@@ -70,7 +70,7 @@ fn others(choice: &BindChoice) -> Option<Finding> {
             names.join(", ")
         )
     };
-    let remedy = format!("if the others are there: -D jgroups.bind_addr=match-interface:{name}");
+    let remedy = format!("to use it: -D jgroups.bind_addr=match-interface:{name}");
     Some(Finding::new(Kind::Warn, "bind", text).remedy(remedy))
 }
 
@@ -87,10 +87,10 @@ fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
             Finding::new(Kind::Fail, "interface", text).remedy(format!("ip link set {name} up")),
         );
     }
-    // Loopback multicasts without the flag.
+    // The loopback interface supports multicast without this flag.
     if t == Transport::Udp && !choice.ip.is_loopback() && flags.is_some_and(|f| f & MULTICAST == 0)
     {
-        let text = format!("{name} does not multicast");
+        let text = format!("{name} has multicast disabled");
         let remedy = format!("ip link set {name} multicast on, or use TCP");
         found.push(Finding::new(Kind::Fail, "interface", text).remedy(remedy));
     }
@@ -98,13 +98,13 @@ fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
 }
 
 fn read(interface: &str, file: &str) -> Option<String> {
-    // Names of interfaces have no slashes; an alias such as eth0:1 is of eth0.
+    // Interface names contain no slashes. An alias such as eth0:1 belongs to eth0.
     let name = interface.split(':').next()?;
     let text = std::fs::read_to_string(format!("/sys/class/net/{name}/{file}")).ok()?;
     Some(text.trim().to_owned())
 }
 
-/// Into how many parts a bundle is cut on the way.
+/// Reports the MTU and the number of IP fragments per bundle.
 pub(crate) fn mtu(settings: &Settings, t: Transport, choice: &BindChoice) -> Option<Finding> {
     let mtu: usize = read(choice.interface.as_ref()?, "mtu")?.parse().ok()?;
     let bundle: usize = settings
@@ -117,13 +117,13 @@ pub(crate) fn mtu(settings: &Settings, t: Transport, choice: &BindChoice) -> Opt
         return Some(Finding::new(Kind::Ok, "mtu", format!("{mtu}")));
     }
     let text = format!(
-        "{mtu}; bundles of up to {bundle} bytes are cut by IP ({fragments} fragments): fine on a \
-         LAN, bad where packets are lost"
+        "{mtu}; bundles of up to {bundle} bytes need {fragments} IP fragments: fine on a LAN, \
+         harmful on a lossy network"
     );
     Some(Finding::new(Kind::Ok, "mtu", text))
 }
 
-/// What the kernel gives of the buffers that are asked for.
+/// Compares the configured socket buffer sizes with those that the kernel grants.
 pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Finding> {
     let (kind, wanted): (Type, &[(&str, bool)]) = match t {
         Transport::Udp => (
@@ -146,8 +146,8 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
         let credits = settings.value::<usize>("MFC", "max_credits").filter(|n| *n > 0);
         if let ("mcast_recv_buf_size", Some(credits)) = (*attribute, credits) {
             let text = format!(
-                "the socket for multicasts holds {:.1} times MFC.max_credits; more senders than that at full \
-                 speed may overrun it (counter datagrams_overflowed)",
+                "the multicast receive buffer holds {:.1} times MFC.max_credits; more senders \
+                 than that at full speed may overflow it (counter datagrams_overflowed)",
                 got as f64 / credits as f64
             );
             found.push(Finding::new(Kind::Ok, "credits", text));
@@ -156,11 +156,11 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
             fine.push(format!("{attribute} {want}"));
             continue;
         }
-        let what = if *receive { "rmem_max" } else { "wmem_max" };
-        let text = format!("{attribute}: wanted {want} bytes, the kernel gives {got}");
+        let sysctl = if *receive { "rmem_max" } else { "wmem_max" };
+        let text = format!("{attribute}: requested {want} bytes, the kernel granted {got}");
         found.push(
             Finding::new(Kind::Warn, "buffers", text)
-                .remedy(format!("sysctl -w net.core.{what}={want}"))
+                .remedy(format!("sysctl -w net.core.{sysctl}={want}"))
                 .jgrp("JGRP000015"),
         );
     }
@@ -172,18 +172,19 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
 
 fn granted(ip: IpAddr, kind: Type, want: usize, receive: bool) -> Option<usize> {
     let s = Socket::new(Domain::for_address(SocketAddr::new(ip, 0)), kind, None).ok()?;
-    // Linux tells twice of what it gives: the other half is for its own use.
-    let told = if receive {
+    // Linux reports twice the granted size; the other half is for its own bookkeeping.
+    let reported = if receive {
         s.set_recv_buffer_size(want).ok()?;
         s.recv_buffer_size().ok()?
     } else {
         s.set_send_buffer_size(want).ok()?;
         s.send_buffer_size().ok()?
     };
-    Some(if cfg!(target_os = "linux") { told / 2 } else { told })
+    Some(if cfg!(target_os = "linux") { reported / 2 } else { reported })
 }
 
-/// Which ports are free, and which are taken.
+/// Checks that the configured port ranges have a free port. Also returns the addresses found in
+/// use.
 pub(crate) fn ports(
     settings: &Settings,
     t: Transport,
@@ -217,8 +218,8 @@ pub(crate) fn ports(
     match first_free {
         Some(p) => found.push(Finding::new(Kind::Ok, "ports", format!("{name} {p} is free"))),
         None => {
-            let text = format!("{name} {port} to {} are all taken", port.saturating_add(range));
-            let remedy = "end what has them, or set bind_port or port_range";
+            let text = format!("{name} {port} to {} are all in use", port.saturating_add(range));
+            let remedy = "stop the processes that use them, or set bind_port or port_range";
             found.push(Finding::new(Kind::Fail, "ports", text).remedy(remedy));
         }
     }
@@ -230,8 +231,8 @@ pub(crate) fn ports(
             Some(p) => Finding::new(Kind::Ok, "ports", format!("tcp {p} (FD_SOCK2) is free")),
             None => {
                 let text =
-                    format!("tcp {m} to {} (FD_SOCK2) are all taken", m.saturating_add(fd_range));
-                let remedy = "end what has them, or set FD_SOCK2.offset";
+                    format!("tcp {m} to {} (FD_SOCK2) are all in use", m.saturating_add(fd_range));
+                let remedy = "stop the processes that use them, or set FD_SOCK2.offset";
                 Finding::new(Kind::Fail, "ports", text).remedy(remedy)
             }
         });

@@ -1,5 +1,4 @@
-//! What the machine gives a member: packets that come through to its ports, a clock without jumps,
-//! time to run.
+//! Checks of the machine: local packet filtering, clock jumps and scheduling latency.
 
 use super::finding::{Finding, Kind};
 use super::settings::{Settings, Transport};
@@ -8,22 +7,22 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant, SystemTime};
 
-/// What is sent to ourselves: nothing that a member would take for one of its own.
+/// Payload of the test packets; a member cannot mistake it for a protocol message.
 const MARK: &[u8] = b"rgroups doctor";
-/// A packet to ourselves takes microseconds; a filter that drops it is silent.
-const ARRIVAL: Duration = Duration::from_millis(500);
-/// How long the clocks are watched.
-const WATCH: Duration = Duration::from_secs(1);
-/// The naps between two looks.
-const NAP: Duration = Duration::from_millis(5);
-/// Clocks that are further apart than this after the watch have jumped.
-const JUMP: Duration = Duration::from_millis(100);
-/// A thread that wakes later than this is short of a processor: a member in its place would be slow
-/// to answer those who ask whether it lives.
-const LATE: Duration = Duration::from_millis(50);
+/// Timeout for a test packet. Local delivery takes microseconds, but a filter drops silently.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
+/// Duration of the clock and scheduling check.
+const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+/// Sleep between two samples.
+const SAMPLE_SLEEP: Duration = Duration::from_millis(5);
+/// Maximum divergence of the wall clock from the monotonic clock before a jump is reported.
+const MAX_DRIFT: Duration = Duration::from_millis(100);
+/// Maximum acceptable wake-up latency. A longer one indicates CPU starvation, which would delay a
+/// member's responses to failure detection.
+const MAX_WAKE_LATENCY: Duration = Duration::from_millis(50);
 
-/// Sends a packet to each port that a member uses here. Who has no right to read the rules of a
-/// filter finds out only by trying, and only about this host.
+/// Sends a packet to each local port that a member would use. Reading the filter rules requires
+/// privileges, so this tests them instead, and only for traffic from this host.
 pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -> Finding {
     let ip = choice.ip;
     let mut ports = Vec::new();
@@ -31,64 +30,64 @@ pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -
     ports.push((t, own));
     if settings.protocols().contains(&"FD_SOCK2") {
         let offset: u16 = settings.value("FD_SOCK2", "offset").unwrap_or(100);
-        // Beside a port that the system chooses, so is FD_SOCK2's.
+        // If the transport's port is ephemeral, so is that of FD_SOCK2.
         ports.push((Transport::Tcp, if own == 0 { 0 } else { own.saturating_add(offset) }));
     }
-    let (mut open, mut shut) = (Vec::new(), Vec::new());
+    let (mut open, mut blocked) = (Vec::new(), Vec::new());
     for (kind, port) in ports {
         let name = kind.name().to_lowercase();
-        match knock(kind, SocketAddr::new(ip, port)) {
-            Knock::Heard(at) => open.push(format!("{name} {}", at.port())),
-            Knock::Taken => open.push(format!("{name} {port} (taken, answers)")),
-            Knock::Refused(at, why) => shut.push(format!("{name} {}: {why}", at.port())),
+        match test_port(kind, SocketAddr::new(ip, port)) {
+            PortTest::Arrived(at) => open.push(format!("{name} {}", at.port())),
+            PortTest::InUse => open.push(format!("{name} {port} (in use)")),
+            PortTest::Refused(at, why) => blocked.push(format!("{name} {}: {why}", at.port())),
         }
     }
-    if !shut.is_empty() {
-        let text = format!("our own packets do not come through on {ip}: {}", shut.join("; "));
-        let remedy = "a packet filter drops them: nft list ruleset, or iptables -L, as root";
+    if !blocked.is_empty() {
+        let text = format!("local packets are blocked on {ip}: {}", blocked.join("; "));
+        let remedy = "check the packet filter as root: nft list ruleset, or iptables -L";
         return Finding::new(Kind::Fail, "firewall", text).remedy(remedy);
     }
-    let text = format!("packets to ourselves come through on {ip}: {}", open.join(", "));
+    let text = format!("local packets arrive on {ip}: {}", open.join(", "));
     Finding::new(Kind::Ok, "firewall", text)
-        .remedy("from other hosts: run doctor there with --cluster while a member runs here")
+        .remedy("to test from another host, run doctor --cluster there while a member runs here")
 }
 
-/// What became of a packet to one of our own ports.
-enum Knock {
-    /// It came through to this address.
-    Heard(SocketAddr),
-    /// Somebody has the port; a stream to it could be opened.
-    Taken,
-    /// It did not, and why.
+/// The result of sending a packet to a local port.
+enum PortTest {
+    /// The packet arrived at this address.
+    Arrived(SocketAddr),
+    /// The port is in use by another process; for TCP, connecting to it succeeded.
+    InUse,
+    /// The packet did not arrive, for the given reason.
     Refused(SocketAddr, String),
 }
 
-fn knock(kind: Transport, at: SocketAddr) -> Knock {
+fn test_port(kind: Transport, at: SocketAddr) -> PortTest {
     let done = match kind {
         Transport::Udp => datagram(at),
         Transport::Tcp => stream(at),
     };
     match done {
-        Ok(at) => Knock::Heard(at),
+        Ok(at) => PortTest::Arrived(at),
         Err(e) if e.kind() == ErrorKind::AddrInUse => match kind {
-            // Whoever has it cannot be asked by a datagram without being disturbed.
-            Transport::Udp => Knock::Taken,
-            Transport::Tcp => match TcpStream::connect_timeout(&at, ARRIVAL) {
-                Ok(_) => Knock::Taken,
-                Err(e) => Knock::Refused(at, e.to_string()),
+            // A test datagram would disturb the process that owns the port.
+            Transport::Udp => PortTest::InUse,
+            Transport::Tcp => match TcpStream::connect_timeout(&at, ARRIVAL_TIMEOUT) {
+                Ok(_) => PortTest::InUse,
+                Err(e) => PortTest::Refused(at, e.to_string()),
             },
         },
         Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-            Knock::Refused(at, "nothing arrived".to_owned())
+            PortTest::Refused(at, "nothing arrived".to_owned())
         }
-        Err(e) => Knock::Refused(at, e.to_string()),
+        Err(e) => PortTest::Refused(at, e.to_string()),
     }
 }
 
 fn datagram(at: SocketAddr) -> std::io::Result<SocketAddr> {
     let receiver = UdpSocket::bind(at)?;
     let at = receiver.local_addr()?;
-    receiver.set_read_timeout(Some(ARRIVAL))?;
+    receiver.set_read_timeout(Some(ARRIVAL_TIMEOUT))?;
     UdpSocket::bind((at.ip(), 0))?.send_to(MARK, at)?;
     let mut buffer = [0; 64];
     let n = receiver.recv(&mut buffer)?;
@@ -98,24 +97,24 @@ fn datagram(at: SocketAddr) -> std::io::Result<SocketAddr> {
 fn stream(at: SocketAddr) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind(at)?;
     let at = listener.local_addr()?;
-    let mut client = TcpStream::connect_timeout(&at, ARRIVAL)?;
+    let mut client = TcpStream::connect_timeout(&at, ARRIVAL_TIMEOUT)?;
     client.write_all(MARK)?;
     let (mut server, _) = listener.accept()?;
-    server.set_read_timeout(Some(ARRIVAL))?;
+    server.set_read_timeout(Some(ARRIVAL_TIMEOUT))?;
     let mut buffer = [0; MARK.len()];
     server.read_exact(&mut buffer)?;
     Ok(at)
 }
 
-/// Watches the clocks while napping: whether the time of day and the one that only goes forward
-/// agree, and how late a thread wakes.
+/// Sleeps repeatedly to measure wake-up latency, and compares the wall clock with the monotonic
+/// clock.
 pub(crate) fn clock_and_cpu() -> Vec<Finding> {
     let (began, wall) = (Instant::now(), SystemTime::now());
     let mut late = Vec::new();
-    while began.elapsed() < WATCH {
+    while began.elapsed() < SAMPLE_PERIOD {
         let before = Instant::now();
-        std::thread::sleep(NAP);
-        late.push(before.elapsed().saturating_sub(NAP));
+        std::thread::sleep(SAMPLE_SLEEP);
+        late.push(before.elapsed().saturating_sub(SAMPLE_SLEEP));
     }
     let passed = began.elapsed();
     let drift = match wall.elapsed() {
@@ -123,38 +122,38 @@ pub(crate) fn clock_and_cpu() -> Vec<Finding> {
         Err(back) => passed + back.duration(),
     };
     late.sort_unstable();
-    // The naps are not empty: the watch is longer than one of them.
+    // `late` is not empty, because the check lasts longer than one sleep.
     let p99 = late.get(late.len() * 99 / 100).or(late.last()).copied().unwrap_or_default();
     vec![clock(drift), cpu(p99)]
 }
 
 fn clock(drift: Duration) -> Finding {
-    if drift <= JUMP {
-        return Finding::new(Kind::Ok, "clock", format!("no jump in {WATCH:?}"));
+    if drift <= MAX_DRIFT {
+        return Finding::new(Kind::Ok, "clock", format!("no jump in {SAMPLE_PERIOD:?}"));
     }
-    let text = format!("the time of day jumped by {drift:?} within {WATCH:?}");
+    let text = format!("the wall clock jumped by {drift:?} within {SAMPLE_PERIOD:?}");
     Finding::new(Kind::Warn, "clock", text).remedy(
-        "members measure with a clock that does not jump; logs of several hosts are hard to \
-         compare, and certificates may seem expired: let NTP slew and not step",
+        "members use a monotonic clock, but logs become hard to compare across hosts and \
+         certificates may appear expired: configure NTP to slew instead of step",
     )
 }
 
-/// How many processors there are, whether a quota cuts them, and how late a thread wakes.
+/// Reports the number of processors, any CPU quota, and the wake-up latency.
 fn cpu(p99: Duration) -> Finding {
     let online = std::thread::available_parallelism().map_or(1, usize::from);
-    let quota = quota().map_or_else(String::new, |q| format!(", a quota of {q:.1} of them"));
+    let quota = quota().map_or_else(String::new, |q| format!(", quota {q:.1}"));
     let ms = p99.as_secs_f64() * 1e3;
     let text = format!("{online} processors{quota}; a thread wakes at most {ms:.1} ms late (p99)");
-    if p99 <= LATE {
+    if p99 <= MAX_WAKE_LATENCY {
         return Finding::new(Kind::Ok, "cpu", text);
     }
     Finding::new(Kind::Warn, "cpu", text).remedy(
-        "a member here is slow to answer: less load, a larger quota (cpu.max of the control \
-         group), or a longer FD_ALL3.timeout",
+        "members on this host will respond slowly: reduce the load, raise the cgroup's cpu.max, \
+         or increase FD_ALL3.timeout",
     )
 }
 
-/// The processors that a control group lets us use, where there is a limit (cgroup v2 and v1).
+/// Returns the CPU quota of the cgroup (v2 or v1) in processors, if there is one.
 fn quota() -> Option<f64> {
     let number =
         |file: &str| -> Option<f64> { std::fs::read_to_string(file).ok()?.trim().parse().ok() };
@@ -170,7 +169,7 @@ fn quota() -> Option<f64> {
     (quota > 0.0 && period > 0.0).then_some(quota / period)
 }
 
-/// `200000 100000`, or `max 100000` where there is no limit.
+/// Parses `cpu.max`: `200000 100000`, or `max 100000` if there is no limit.
 fn parse_quota(text: &str) -> Option<(f64, f64)> {
     let (quota, period) = text.trim().split_once(' ')?;
     Some((quota.parse().ok()?, period.parse().ok()?))
@@ -181,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_that_wakes_late_is_a_warning() {
+    fn high_wake_latency_is_a_warning() {
         assert_eq!(cpu(Duration::from_millis(1)).kind, Kind::Ok);
         let slow = cpu(Duration::from_millis(80));
         assert_eq!(slow.kind, Kind::Warn);
@@ -189,21 +188,21 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_jumps_is_a_warning() {
+    fn clock_jump_is_a_warning() {
         assert_eq!(clock(Duration::from_millis(1)).kind, Kind::Ok);
         assert_eq!(clock(Duration::from_secs(3)).kind, Kind::Warn);
     }
 
     #[test]
-    fn quotas_are_read_and_no_limit_is_none() {
+    fn parses_cpu_quota() {
         assert_eq!(parse_quota("150000 100000\n"), Some((150_000.0, 100_000.0)));
         assert_eq!(parse_quota("max 100000\n"), None);
     }
 
     #[test]
-    fn a_packet_to_a_free_port_is_heard() {
+    fn packet_to_free_port_arrives() {
         let at = SocketAddr::from(([127, 0, 0, 1], 0));
-        assert!(matches!(knock(Transport::Udp, at), Knock::Heard(_)));
-        assert!(matches!(knock(Transport::Tcp, at), Knock::Heard(_)));
+        assert!(matches!(test_port(Transport::Udp, at), PortTest::Arrived(_)));
+        assert!(matches!(test_port(Transport::Tcp, at), PortTest::Arrived(_)));
     }
 }

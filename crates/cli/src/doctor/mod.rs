@@ -1,30 +1,30 @@
-//! `doctor`: why members do not see each other. Checks what a member would use, in the order in
-//! which it would fail, and says of each line what to do.
+//! `doctor`: diagnoses why members do not find each other. Checks the resources that a member
+//! needs, in the order in which they would fail, and suggests remedies.
 
 mod connect;
+mod discovery;
 mod finding;
 mod host;
 mod machine;
 mod multicast;
 mod settings;
-mod talk;
 
 use crate::args::DoctorArgs;
 use crate::failure::Failure;
 use crate::output::escaped;
-use connect::There;
+use connect::Outcome;
+use discovery::{Observed, Peer, Traffic};
 use finding::{Finding, Findings, Kind};
 use rgroups::{BindChoice, Config};
 use rgroups_wire::Version;
 use settings::{Settings, Transport};
 use std::net::SocketAddr;
 use std::time::Duration;
-use talk::{Heard, Peer, Traffic};
 
-/// Exit code when something does not work.
-const FOUND_SOMETHING: u8 = 6;
-/// How long a member over TCP may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+/// Exit code when a check failed.
+const CHECK_FAILED: u8 = 6;
+/// Maximum time to wait for a member's response over TCP.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the command.
 pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
@@ -35,7 +35,7 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
         Ok(()) => {
             let n = settings.protocols().len();
             let file = a.stack.config.as_deref().map(|f| format!("{}: ", escaped(f)));
-            let text = format!("{}{n} protocols, order sane", file.unwrap_or_default());
+            let text = format!("{}{n} protocols, order valid", file.unwrap_or_default());
             found.add(Finding::new(Kind::Ok, "config", text));
         }
         Err(e) => found.add(Finding::new(Kind::Fail, "config", escaped(&e.to_string()))),
@@ -43,11 +43,11 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
     match settings.transport() {
         Some(t) => examine(&config, &settings, t, a, &mut found),
         None => {
-            let text = "members of one process only: there is no network to look at";
+            let text = "in-process transport: no network to check";
             found.add(Finding::new(Kind::Note, "transport", text));
         }
     }
-    found.extend(secrecy(&settings));
+    found.extend(security(&settings));
     let failed = found.finish();
     if let Some(file) = &a.report {
         let text = report(&settings, &found);
@@ -55,7 +55,7 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
             Failure::run(format!("cannot write {}: {e}", escaped(&file.to_string_lossy())))
         })?;
     }
-    Ok(if failed { FOUND_SOMETHING } else { 0 })
+    Ok(if failed { CHECK_FAILED } else { 0 })
 }
 
 fn examine(
@@ -77,12 +77,12 @@ fn examine(
     match (t, settings.group(choice.ip)) {
         (Transport::Udp, Some(group)) => over_multicast(settings, &choice, group, a, found),
         (Transport::Udp, None) => {
-            let text = "ip_mcast=false: members are not looked for here";
+            let text = "ip_mcast=false: discovery is not checked";
             found.add(Finding::new(Kind::Note, "multicast", text));
         }
         (Transport::Tcp, _) => {
-            let beacon = settings.beacon(choice.ip);
-            found.extend(beacon.map(|group| multicast::works(settings, &choice, group)));
+            let mping_group = settings.mping_group(choice.ip);
+            found.extend(mping_group.map(|group| multicast::works(settings, &choice, group)));
             over_tcp(settings, &choice, &taken, a, found);
         }
     }
@@ -102,13 +102,13 @@ fn over_multicast(
         return;
     }
     match multicast::listen(settings, choice, group, a.cluster.as_deref(), a.listen) {
-        Ok(heard) => {
+        Ok(observed) => {
             let listened = format!("listened to {group} for {:?}", a.listen);
-            tell(&heard, &listened, a.cluster.as_deref(), found);
+            report_observed(&observed, &listened, a.cluster.as_deref(), found);
         }
         Err(e) => {
             let text = format!("cannot listen to {group}: {e}");
-            let remedy = "another process has the port for itself: set mcast_port";
+            let remedy = "another process has bound the port exclusively: set mcast_port";
             found.add(Finding::new(Kind::Fail, "multicast", text).remedy(remedy));
         }
     }
@@ -123,104 +123,109 @@ fn over_tcp(
 ) {
     let mut addresses = settings.initial_hosts();
     addresses.extend(taken.iter().filter(|t| !addresses.contains(t)).copied().collect::<Vec<_>>());
-    if addresses.is_empty() && settings.beacon(choice.ip).is_some() {
-        let text = "MPING asks by multicast; whom it finds shows when a member joins";
+    if addresses.is_empty() && settings.mping_group(choice.ip).is_some() {
+        let text = "MPING discovers members by multicast; start a member to see which it finds";
         found.add(Finding::new(Kind::Note, "discovery", text));
         return;
     }
     if addresses.is_empty() {
-        let text = "nobody is named where members could be";
-        let remedy = "--hosts, or TCPPING.initial_hosts in the configuration";
+        let text = "no discovery addresses are configured";
+        let remedy = "use --hosts, or set TCPPING.initial_hosts in the configuration";
         found.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
         return;
     }
     let cluster = a.cluster.as_deref().unwrap_or_default();
-    let mut all = Heard::default();
-    let mut nobody = Vec::new();
-    for (to, there) in connect::ask(&addresses, choice.ip, cluster, ANSWER) {
-        match there {
-            There::Nobody => nobody.push(to.to_string()),
-            There::Silent => {
-                let text = format!("{to}: no answer to a connection");
-                let remedy = "a firewall drops it, or there is no such host";
+    let mut all = Observed::default();
+    let mut refused = Vec::new();
+    for (to, outcome) in connect::probe(&addresses, choice.ip, cluster, RESPONSE_TIMEOUT) {
+        match outcome {
+            Outcome::Refused => refused.push(to.to_string()),
+            Outcome::Unreachable => {
+                let text = format!("{to}: no response to the connection attempt");
+                let remedy = "a firewall drops the packets, or the host does not exist";
                 found.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
             }
-            There::Member(heard) => all.join(heard),
-            There::Closed => {
-                let text = format!("{to}: closed the connection at our handshake");
+            Outcome::Member(observed) => all.join(observed),
+            Outcome::Closed => {
+                let text = format!("{to}: closed the connection after the handshake");
                 let remedy = format!(
-                    "a member of another version than {} does so, and so does a program that is \
-                     no member; see its log",
+                    "the peer is a member with a version other than {}, or an unrelated program; \
+                     check its log",
                     Version::CURRENT
                 );
                 let kind = if taken.contains(&to) { Kind::Warn } else { Kind::Fail };
                 found.add(Finding::new(kind, "versions", text).remedy(remedy).jgrp("JGRP000010"));
             }
-            There::Mute => found.add(mute(to, a)),
+            Outcome::Unresponsive => found.add(unresponsive(to, a)),
         }
     }
-    if !nobody.is_empty() {
-        let text = format!("nobody listens at {}", nobody.join(", "));
+    if !refused.is_empty() {
+        let text = format!("no listener at {}", refused.join(", "));
         found.add(Finding::new(Kind::Note, "discovery", text));
     }
-    tell(&all, &format!("asked {} addresses", addresses.len()), a.cluster.as_deref(), found);
+    report_observed(
+        &all,
+        &format!("queried {} addresses", addresses.len()),
+        a.cluster.as_deref(),
+        found,
+    );
 }
 
-/// A member says nothing to a request for another cluster.
-fn mute(to: SocketAddr, a: &DoctorArgs) -> Finding {
-    let text = format!("{to}: something listens and does not answer");
+/// Reports a listener that did not respond. Members ignore requests for other clusters.
+fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
+    let text = format!("{to}: accepts connections but does not respond");
     let remedy = match &a.cluster {
-        Some(c) => format!("a member of another cluster than {:?}, or no member", escaped(c)),
-        None => "with --cluster NAME its members answer".to_owned(),
+        Some(c) => format!("not a member of cluster {:?}, or an unrelated program", escaped(c)),
+        None => "members respond only if you pass their --cluster NAME".to_owned(),
     };
     Finding::new(Kind::Note, "ports", text).remedy(remedy)
 }
 
-/// What was heard of others.
-fn tell(heard: &Heard, how: &str, cluster: Option<&str>, found: &mut Findings) {
-    found.extend(heard.peers.values().map(member));
-    for (name, traffic) in &heard.clusters {
+/// Reports the members, clusters and foreign traffic that were observed.
+fn report_observed(observed: &Observed, how: &str, cluster: Option<&str>, found: &mut Findings) {
+    found.extend(observed.peers.values().map(member));
+    for (name, traffic) in &observed.clusters {
         let mine = cluster == Some(name.as_str());
         let text = format!("cluster \"{}\": {}", escaped(name), from(traffic));
         let other = cluster.is_some() && !mine;
         found.add(match other {
-            true => Finding::new(Kind::Warn, "clusters", format!("{text}; it is not ours"))
+            true => Finding::new(Kind::Warn, "clusters", format!("{text}; foreign cluster"))
                 .remedy(
-                    "its packets are dropped after they have cost time: give each cluster a \
-                     group or port of its own (mcast_addr, mcast_port)",
+                    "dropping its packets costs CPU time: give each cluster its own multicast \
+                     group or port (mcast_addr, mcast_port)",
                 )
                 .jgrp("JGRP000012"),
             false => Finding::new(Kind::Seen, "clusters", text),
         });
     }
-    for (version, traffic) in &heard.foreign_versions {
+    for (version, traffic) in &observed.foreign_versions {
         let text = format!(
-            "version {}, ours is {}: {}; members of them and we do not hear each other",
+            "version {} is incompatible with local version {}: {}",
             Version(*version),
             Version::CURRENT,
             from(traffic)
         );
-        let remedy = "bring all members to one minor version, or give them a group of their own";
+        let remedy = "run one minor version on all members, or use separate multicast groups";
         found.add(Finding::new(Kind::Fail, "versions", text).remedy(remedy).jgrp("JGRP000010"));
     }
-    if heard.garbage.packets > 0 {
-        let text = format!("no JGroups: {}", from(&heard.garbage));
+    if observed.garbage.packets > 0 {
+        let text = format!("non-JGroups traffic: {}", from(&observed.garbage));
         let remedy = "another program uses the same group and port: set mcast_port";
         found.add(Finding::new(Kind::Warn, "multicast", text).remedy(remedy));
     }
-    let members = match (cluster, heard.peers.len()) {
+    let members = match (cluster, observed.peers.len()) {
         (None, _) => {
-            let text = format!("{how}; with --cluster NAME its members are asked");
+            let text = format!("{how}; pass --cluster NAME to discover members");
             Finding::new(Kind::Note, "discovery", text)
         }
         (Some(c), 0) => {
-            let text = format!("{how}: no member of \"{}\" answered", escaped(c));
-            let remedy = "if there should be one: run doctor there too, and compare the lines \
-                          bind and multicast";
+            let text = format!("{how}: no member of \"{}\" responded", escaped(c));
+            let remedy = "if a member is running, run doctor on its host too and compare the \
+                          bind and multicast lines";
             Finding::new(Kind::Note, "discovery", text).remedy(remedy)
         }
         (Some(c), n) => {
-            let text = format!("{how}: {n} member(s) of \"{}\" answered", escaped(c));
+            let text = format!("{how}: {n} member(s) of \"{}\" responded", escaped(c));
             Finding::new(Kind::Ok, "discovery", text)
         }
     };
@@ -230,8 +235,8 @@ fn tell(heard: &Heard, how: &str, cluster: Option<&str>, found: &mut Findings) {
 fn member(p: &Peer) -> Finding {
     let at = p.physical.map_or_else(|| "unknown address".to_owned(), |a| a.to_string());
     let role = if p.coordinator { ", coordinator" } else { "" };
-    let what = if p.rgroups { "rgroups" } else { "JGroups" };
-    let text = format!("{} ({at}{role}, {what}, speaks {})", escaped(&p.name), p.version);
+    let implementation = if p.rgroups { "rgroups" } else { "JGroups" };
+    let text = format!("{} ({at}{role}, {implementation}, speaks {})", escaped(&p.name), p.version);
     Finding::new(Kind::Seen, "members", text)
 }
 
@@ -243,14 +248,14 @@ fn from(t: &Traffic) -> String {
     format!("{} packets from {}", t.packets, from.join(", "))
 }
 
-fn secrecy(settings: &Settings) -> Option<Finding> {
+fn security(settings: &Settings) -> Option<Finding> {
     let guards = ["SYM_ENCRYPT", "ASYM_ENCRYPT", "AUTH"];
     let guarded = settings.protocols().iter().any(|p| guards.contains(p));
     let text = "no ENCRYPT or AUTH in this stack: anyone on the network can join and read";
     (!guarded && settings.transport().is_some()).then(|| Finding::new(Kind::Note, "crypto", text))
 }
 
-/// What to paste into a bug report.
+/// Returns the text of a bug report.
 fn report(settings: &Settings, found: &Findings) -> String {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!(

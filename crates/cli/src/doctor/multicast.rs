@@ -1,8 +1,8 @@
-//! The multicast test, and what is heard of a group in the meantime.
+//! Tests multicast loopback and observes the traffic on a multicast group.
 
+use super::discovery::{Observed, Requester};
 use super::finding::{Finding, Kind};
 use super::settings::Settings;
-use super::talk::{Heard, Voice};
 use bytes::Bytes;
 use rgroups::BindChoice;
 use rgroups_wire::ProtId;
@@ -11,47 +11,47 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// Probes of the test.
+/// Number of probes in the loopback test.
 const PROBES: usize = 20;
-/// How long the last of them may take to come back.
-const RETURN: Duration = Duration::from_secs(1);
-/// How often the group is asked for members.
-const ASK_EVERY: Duration = Duration::from_millis(500);
-/// What a probe begins with: nothing that members send, on a port where none listens.
+/// Maximum time to wait for the probes after the last one is sent.
+const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between discovery requests.
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
+/// Prefix of a probe. Members never send it, and none listens on the probe port.
 const MARK: &[u8] = b"rgroups doctor ";
 
-/// The two sockets of a member: one sends and gets answers, one listens to a group.
+/// A member's two sockets: one sends and receives unicast responses, the other receives multicasts.
 #[derive(Debug)]
 struct Pair {
     sender: UdpSocket,
     receiver: UdpSocket,
 }
 
-/// Whether multicasts come back to ourselves. They go to the group's address at a port of their
-/// own, where they bother nobody.
+/// Tests whether multicasts loop back to this host. The probes use the group's address with a
+/// separate port, so they do not disturb running members.
 pub(crate) fn works(settings: &Settings, choice: &BindChoice, group: SocketAddr) -> Finding {
     let interface = choice.interface.as_deref().unwrap_or("its interface");
     let ttl = settings.value("UDP", "ip_ttl").unwrap_or(8);
-    // A port that is free now: the receiver is bound to it without sharing it.
+    // Pick a currently unused port, so that the receiver does not share it.
     let own = match UdpSocket::bind((choice.ip, 0)).and_then(|s| s.local_addr()) {
         Ok(at) => SocketAddr::new(group.ip(), at.port()),
-        Err(e) => return fail(format!("no socket on {}: {e}", choice.ip)),
+        Err(e) => return fail(format!("cannot open a socket on {}: {e}", choice.ip)),
     };
     let pair = match Pair::open(choice, own, ttl) {
         Ok(pair) => pair,
         Err(e) => return fail(format!("{group} cannot be joined on {interface}: {e}")),
     };
-    let (mut sent, mut why) = (0, None);
+    let (mut sent, mut send_error) = (0, None);
     let mut seen = [false; PROBES];
     let mut buffer = [0; 64];
     for i in 0..PROBES {
         let probe = [MARK, &[i as u8]].concat();
         match pair.sender.send_to(&probe, own) {
             Ok(_) => sent += 1,
-            Err(e) => why = Some(e),
+            Err(e) => send_error = Some(e),
         }
     }
-    let end = Instant::now() + RETURN;
+    let end = Instant::now() + LOOPBACK_TIMEOUT;
     while seen.iter().filter(|s| **s).count() < sent && Instant::now() < end {
         let Ok((n, _)) = receive(&pair.receiver, &mut buffer, end) else { break };
         if let Some([i]) = buffer[..n].strip_prefix(MARK)
@@ -62,54 +62,55 @@ pub(crate) fn works(settings: &Settings, choice: &BindChoice, group: SocketAddr)
     }
     let seen = seen.iter().filter(|s| **s).count();
     let text = format!(
-        "sent {sent} probes to {} on {interface}, own copies seen {seen} of {PROBES}",
+        "sent {sent} probes to {} on {interface}, {seen} of {PROBES} looped back",
         group.ip()
     );
-    match (seen, why) {
+    match (seen, send_error) {
         (PROBES, _) => Finding::new(Kind::Ok, "multicast", text),
         (_, Some(e)) => fail(format!("{text}: {e}")),
         (0, None) => fail(text),
         (_, None) => Finding::new(Kind::Warn, "multicast", text)
-            .remedy("copies are lost within this host: larger buffers (see above) or less load"),
+            .remedy("packets are lost within this host: enlarge the buffers or reduce the load"),
     }
 }
 
 fn fail(text: String) -> Finding {
     Finding::new(Kind::Fail, "multicast", text).remedy(
-        "multicast does not work here: another interface (bind_addr), or no multicast: \
-         --transport tcp with the addresses of members in --hosts",
+        "multicast does not work: choose another interface (bind_addr), or use \
+         --transport tcp with the members' addresses in --hosts",
     )
 }
 
-/// Listens to the group for a while, and asks for members of `cluster` if it is given.
+/// Listens to the group for `time`, and sends discovery requests for `cluster` if it is given.
 pub(crate) fn listen(
     settings: &Settings,
     choice: &BindChoice,
     group: SocketAddr,
     cluster: Option<&str>,
     time: Duration,
-) -> io::Result<Heard> {
+) -> io::Result<Observed> {
     let pair = Pair::open(choice, group, settings.value("UDP", "ip_ttl").unwrap_or(8))?;
-    let voice = Voice::new(pair.sender.local_addr()?, cluster.unwrap_or_default(), ProtId::PING);
+    let requester =
+        Requester::new(pair.sender.local_addr()?, cluster.unwrap_or_default(), ProtId::PING);
     let end = Instant::now() + time;
-    let mut heard = Heard::default();
-    let mut ask_at = Instant::now();
+    let mut observed = Observed::default();
+    let mut next_request = Instant::now();
     let mut buffer = vec![0; 70_000];
     while Instant::now() < end {
-        if cluster.is_some() && Instant::now() >= ask_at {
-            // If it is not sent, nothing is heard, and that is what is reported.
-            let _ = pair.sender.send_to(&voice.request(None), group);
-            ask_at += ASK_EVERY;
+        if cluster.is_some() && Instant::now() >= next_request {
+            // A failed send is reported as the absence of responses.
+            let _ = pair.sender.send_to(&requester.request(None), group);
+            next_request += DISCOVERY_INTERVAL;
         }
         for socket in [&pair.receiver, &pair.sender] {
             let until = (Instant::now() + Duration::from_millis(20)).min(end);
             while let Ok((n, from)) = receive(socket, &mut buffer, until) {
                 let bytes = Bytes::copy_from_slice(&buffer[..n]);
-                heard.packet(from, bytes, voice.identity);
+                observed.packet(from, bytes, requester.identity);
             }
         }
     }
-    Ok(heard)
+    Ok(observed)
 }
 
 fn receive(s: &UdpSocket, buffer: &mut [u8], until: Instant) -> io::Result<(usize, SocketAddr)> {
@@ -119,13 +120,14 @@ fn receive(s: &UdpSocket, buffer: &mut [u8], until: Instant) -> io::Result<(usiz
 }
 
 impl Pair {
-    /// As a member opens them.
+    /// Opens the sockets the way a member does.
     fn open(choice: &BindChoice, group: SocketAddr, ttl: u32) -> io::Result<Pair> {
         let domain = Domain::for_address(group);
         let sender = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
         let receiver = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
         receiver.set_reuse_address(true)?;
-        // Bound to the group, a socket sees no other group's packets; elsewhere this is refused.
+        // Binding to the group address filters out other groups' packets. Windows does not allow
+        // it.
         let at = if cfg!(windows) { SocketAddr::new(choice.ip, group.port()) } else { group };
         receiver.bind(&at.into())?;
         match (group.ip(), choice.ip) {

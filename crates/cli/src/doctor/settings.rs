@@ -1,16 +1,16 @@
-//! What a configuration says about the network, as far as the doctor looks at it.
+//! The network settings that `doctor` reads from a configuration.
 
 use rgroups::{Config, Setting};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-/// The effective values.
+/// The effective attribute values of a stack.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     all: Vec<Setting>,
 }
 
-/// How members reach each other.
+/// A network transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transport {
     Udp,
@@ -31,7 +31,7 @@ impl Settings {
         Self { all: config.explain() }
     }
 
-    /// The transport; `None`: members of one process only.
+    /// Returns the network transport, or `None` for an in-process stack.
     pub(crate) fn transport(&self) -> Option<Transport> {
         let has = |name: &str| self.all.iter().any(|s| s.protocol == name);
         match (has("UDP"), has("TCP")) {
@@ -41,25 +41,26 @@ impl Settings {
         }
     }
 
-    /// Names of the protocols that have settings, bottom first.
+    /// Returns the names of the protocols that have attributes, bottom first.
     pub(crate) fn protocols(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.all.iter().map(|s| s.protocol.as_str()).collect();
         names.dedup();
         names
     }
 
-    /// The text of a value; `None` if there is no such attribute or it is empty.
+    /// Returns an attribute's value, or `None` if it is missing or empty.
     pub(crate) fn text(&self, protocol: &str, attribute: &str) -> Option<&str> {
         let found = self.all.iter().find(|s| s.protocol == protocol && s.attribute == attribute)?;
         Some(found.value.as_str()).filter(|v| !v.is_empty())
     }
 
-    /// A value that can be read as this type.
+    /// Returns an attribute's parsed value, or `None` if it is missing or invalid.
     pub(crate) fn value<T: FromStr>(&self, protocol: &str, attribute: &str) -> Option<T> {
         self.text(protocol, attribute)?.parse().ok()
     }
 
-    /// The group that members multicast to, for a member with this address; `None` if they do not.
+    /// Returns the multicast group for a member bound to `own`, or `None` if IP multicast is not
+    /// used.
     pub(crate) fn group(&self, own: IpAddr) -> Option<SocketAddr> {
         let default = match own {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::new(239, 8, 8, 8)),
@@ -72,8 +73,8 @@ impl Settings {
         Some(SocketAddr::new(self.value("UDP", "mcast_addr").unwrap_or(default), port))
     }
 
-    /// The group on which MPING asks, beside a transport over TCP.
-    pub(crate) fn beacon(&self, own: IpAddr) -> Option<SocketAddr> {
+    /// Returns the multicast group that MPING uses for discovery alongside a TCP transport.
+    pub(crate) fn mping_group(&self, own: IpAddr) -> Option<SocketAddr> {
         let default = match own {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::new(232, 5, 6, 7)),
             IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::new(0xff0e, 0, 0, 0, 0, 5, 6, 7)),
@@ -82,7 +83,7 @@ impl Settings {
         Some(SocketAddr::new(self.value("MPING", "mcast_addr").unwrap_or(default), port))
     }
 
-    /// Where TCPPING looks for members.
+    /// Returns the addresses that TCPPING contacts, with the port range expanded.
     pub(crate) fn initial_hosts(&self) -> Vec<SocketAddr> {
         let hosts = self.text("TCPPING", "initial_hosts").unwrap_or_default();
         let range: u16 = self.value("TCPPING", "port_range").unwrap_or(0);
@@ -96,7 +97,7 @@ impl Settings {
         all
     }
 
-    /// Everything as lines, for a report.
+    /// Returns all settings, one per line, for a bug report.
     pub(crate) fn lines(&self) -> String {
         let line = |s: &Setting| format!("{}.{}={}\n", s.protocol, s.attribute, s.value);
         self.all.iter().map(line).collect()

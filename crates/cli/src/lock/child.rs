@@ -1,4 +1,4 @@
-//! The command that runs under a lock: how it is started, told to stop, and how it ended.
+//! Starts, signals and waits for the command that runs under a lock.
 
 use crate::failure::Failure;
 use crate::output;
@@ -9,13 +9,13 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::process::Command;
 
-/// As shells say it.
+/// Exit codes by shell convention.
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 const BY_SIGNAL: u8 = 128;
 
-/// A command that runs, with all that it has started. At a terminal it stays in the foreground and is
-/// one process for us: what it starts is its own business there.
+/// A running command, in its own process group. If standard input is a terminal, the command stays
+/// in the foreground group instead, and signals are sent only to it and not to its children.
 #[derive(Debug)]
 pub(super) struct Child {
     process: tokio::process::Child,
@@ -23,26 +23,26 @@ pub(super) struct Child {
     is_group: bool,
 }
 
-/// How a command ended.
+/// The exit status of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum Exit {
     Code(u8),
     Signal(u8),
 }
 
-impl Ended {
-    /// The exit code that stands for it.
+impl Exit {
+    /// Returns the corresponding shell exit code.
     pub(super) fn code(self) -> u8 {
         match self {
-            Ended::Code(code) => code,
-            Ended::Signal(n) => BY_SIGNAL.saturating_add(n),
+            Exit::Code(code) => code,
+            Exit::Signal(n) => BY_SIGNAL.saturating_add(n),
         }
     }
 
     fn of(status: ExitStatus) -> Self {
         match (status.code(), status.signal()) {
-            (Some(code), _) => Ended::Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX)),
-            (None, signal) => Ended::Signal(u8::try_from(signal.unwrap_or(0)).unwrap_or(0)),
+            (Some(code), _) => Exit::Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX)),
+            (None, signal) => Exit::Signal(u8::try_from(signal.unwrap_or(0)).unwrap_or(0)),
         }
     }
 }
@@ -50,7 +50,7 @@ impl Ended {
 impl Child {
     pub(super) fn start(command: &[String], env: &[(&str, &str)]) -> Result<Child, Failure> {
         let (program, args) =
-            command.split_first().ok_or_else(|| Failure::usage("there is no command"))?;
+            command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
         let is_group = !std::io::stdin().is_terminal();
         let mut start = Command::new(program);
         start.args(args).envs(env.iter().copied()).kill_on_drop(true);
@@ -65,15 +65,15 @@ impl Child {
         Ok(Child { process, id, is_group })
     }
 
-    /// Waits until it ends. Cancel-safe.
-    pub(super) async fn ended(&mut self) -> Result<Ended, Failure> {
+    /// Waits for the command to exit. Cancel safe.
+    pub(super) async fn ended(&mut self) -> Result<Exit, Failure> {
         let status = self.process.wait().await;
-        status.map(Ended::of).map_err(|e| Failure::run(format!("cannot wait for the command: {e}")))
+        status.map(Exit::of).map_err(|e| Failure::run(format!("cannot wait for the command: {e}")))
     }
 
-    /// Passes on a signal that came to us, by the exit code that stands for it. An interrupt at the
-    /// terminal has reached the command already.
-    pub(super) fn pass_on(&self, code: u8) {
+    /// Forwards a signal, identified by its exit code. A SIGINT from the terminal has already
+    /// reached the command and is not forwarded.
+    pub(super) fn forward_signal(&self, code: u8) {
         match code {
             130 if self.is_group => self.signal(Signal::INT),
             130 => {}
@@ -81,8 +81,8 @@ impl Child {
         }
     }
 
-    /// Asks it to end, and makes it end when it has not after a time of grace.
-    pub(super) async fn stop(&mut self, grace: Duration) -> Result<Ended, Failure> {
+    /// Sends SIGTERM, then SIGKILL if the command has not exited after `grace`.
+    pub(super) async fn stop(&mut self, grace: Duration) -> Result<Exit, Failure> {
         self.signal(Signal::TERM);
         let ended = match tokio::time::timeout(grace, self.ended()).await {
             Ok(ended) => ended,
@@ -91,7 +91,7 @@ impl Child {
                 self.ended().await
             }
         };
-        // What it has started and left behind must not go on either.
+        // Also kill any processes that the command left behind.
         if self.is_group {
             self.signal(Signal::KILL);
         }
@@ -100,7 +100,7 @@ impl Child {
 
     fn signal(&self, signal: Signal) {
         let Some(id) = self.id else { return };
-        // It may have ended meanwhile; then there is nobody to be told.
+        // The process may already have exited.
         let _ = match self.is_group {
             true => kill_process_group(id, signal),
             false => kill_process(id, signal),
@@ -113,9 +113,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_have_the_codes_of_a_shell() {
-        assert_eq!(Ended::of(ExitStatus::from_raw(7 << 8)).code(), 7);
-        assert_eq!(Ended::of(ExitStatus::from_raw(9)).code(), 137);
-        assert_eq!(Ended::of(ExitStatus::from_raw(255 << 8)).code(), 255);
+    fn exit_codes_follow_shell_convention() {
+        assert_eq!(Exit::of(ExitStatus::from_raw(7 << 8)).code(), 7);
+        assert_eq!(Exit::of(ExitStatus::from_raw(9)).code(), 137);
+        assert_eq!(Exit::of(ExitStatus::from_raw(255 << 8)).code(), 255);
     }
 }

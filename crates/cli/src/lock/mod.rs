@@ -1,4 +1,4 @@
-//! `lock`: a lock that the members of a cluster share, from a shell.
+//! `lock`: distributed locks for shell scripts.
 
 mod child;
 mod run;
@@ -23,7 +23,7 @@ async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let s = &a.shared;
     let (ch, events) = join::join_on_top(&s.cluster, &s.join, "LOCK").await?;
-    // Tells senders that this member does not receive messages.
+    // Signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {
         code = async {
@@ -31,7 +31,7 @@ async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
             let status = ch.lock(&a.lock).status(a.within).await;
             let status = status.map_err(|e| failed(&a.lock, &e))?;
             output::named(&ch, &ch.view()).await;
-            told(&ch, &a.lock, &status, json);
+            print_status(&ch, &a.lock, &status, json);
             Ok(0)
         } => code,
         code = signals.next() => Ok(code),
@@ -40,9 +40,9 @@ async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
     outcome
 }
 
-fn told(ch: &Channel, name: &str, status: &LockStatus, json: bool) {
+fn print_status(ch: &Channel, name: &str, status: &LockStatus, json: bool) {
     if !json {
-        return output::line(&format!("{}: {}", output::escaped(name), in_words(ch, status)));
+        return output::line(&format!("{}: {}", output::escaped(name), describe(ch, status)));
     }
     let holder = |h: &LockHolder| {
         json!({
@@ -55,12 +55,12 @@ fn told(ch: &Channel, name: &str, status: &LockStatus, json: bool) {
     output::object("lock", json!({"name": name, "holders": holders, "waiting": status.waiting}));
 }
 
-/// `held by C for 12.3 s (token 8589934593), 2 waiting`.
-fn in_words(ch: &Channel, status: &LockStatus) -> String {
+/// Formats a lock's status: `held by C for 12.3 s (token 8589934593), 2 waiting`.
+fn describe(ch: &Channel, status: &LockStatus) -> String {
     let of = |h: &LockHolder| {
         let at_least = if h.inherited { "at least " } else { "" };
-        let (who, time) = (output::member(ch, h.member), seconds(h.known_for));
-        format!("held by {who} for {at_least}{time} (token {})", h.token)
+        let (holder, time) = (output::member(ch, h.member), seconds(h.known_for));
+        format!("held by {holder} for {at_least}{time} (token {})", h.token)
     };
     match (status.holders.first(), status.waiting) {
         (None, 0) => "free".to_owned(),

@@ -1,7 +1,7 @@
-//! `lock run`: a command that runs while the lock is had, and not longer.
+//! `lock run`: runs a command only while a lock is held.
 
-use super::child::{Child, Ended};
-use super::{failed, in_words};
+use super::child::{Child, Exit};
+use super::{describe, failed};
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
@@ -9,17 +9,17 @@ use crate::{join, members, output};
 use rgroups::{Channel, Diagnose, LockError, LockGuard, LockLoss};
 use std::time::Duration;
 
-/// The lock was not obtained: not in time, or it cannot be.
-const NOT_OBTAINED: u8 = 121;
-/// The lock was lost while the command ran.
+/// Exit code when acquiring the lock timed out or failed.
+const NOT_ACQUIRED: u8 = 121;
+/// Exit code when the lock was lost while the command ran.
 const LOST: u8 = 122;
-/// The cluster could not be joined, or the member was closed before the command began.
+/// Exit code when joining failed, or the channel closed before the command started.
 const NOT_CONNECTED: u8 = 123;
 
-/// Whoever waits for so long is told for whom.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How long it may take to find out who has a lock, for a message.
-const ASKING: Duration = Duration::from_secs(2);
+/// Time spent waiting for the lock before the current holder is printed.
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for querying the holder of a lock for use in a message.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
@@ -30,50 +30,50 @@ pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
         code = signals.next() => return Ok(code),
     };
     let (ch, events) = joined.map_err(not_connected)?;
-    // Tells senders that this member does not receive messages.
+    // Signals to senders that this member does not receive messages.
     drop(events);
-    let obtained = tokio::select! {
-        obtained = async {
+    let acquired = tokio::select! {
+        acquired = async {
             let enough = members::wait_for(s.members, s.join.timeout, &ch);
             enough.await.map_err(not_connected)?;
-            obtain(a, &ch).await
-        } => obtained,
+            acquire(a, &ch).await
+        } => acquired,
         code = signals.next() => {
             leave(ch, &mut signals).await;
             return Ok(code);
         }
     };
-    let outcome = match obtained {
-        Ok(guard) => under(a, &ch, guard, &mut signals).await,
+    let outcome = match acquired {
+        Ok(guard) => run_locked(a, &ch, guard, &mut signals).await,
         Err(f) => Err(f),
     };
     leave(ch, &mut signals).await;
     outcome
 }
 
-/// The lock, or why it is not had and who has it.
-async fn obtain(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
+/// Acquires the lock. If it is held by another member, the error names the holder.
+async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
     let lock = ch.lock(&a.lock);
     let within = if a.now_or_never { Some(Duration::ZERO) } else { a.wait };
-    let asked = async {
+    let acquiring = async {
         match within {
             Some(within) => lock.try_lock(within).await,
             None => lock.lock().await,
         }
     };
-    let mut asked = std::pin::pin!(asked);
-    let early = tokio::time::timeout(PATIENCE, asked.as_mut()).await;
+    let mut acquiring = std::pin::pin!(acquiring);
+    let early = tokio::time::timeout(NOTICE_DELAY, acquiring.as_mut()).await;
     let result = match early {
         Ok(result) => result,
         Err(_) => {
-            let tell = async {
-                let held = held(ch, &a.lock).await.unwrap_or_else(|| "not had yet".to_owned());
+            let notice = async {
+                let held = held(ch, &a.lock).await.unwrap_or_else(|| "holder unknown".to_owned());
                 anstream::eprintln!("waiting for lock {}: {held}", output::escaped(&a.lock));
                 std::future::pending().await
             };
             tokio::select! {
-                result = asked => result,
-                never = tell => never,
+                result = acquiring => result,
+                never = notice => never,
             }
         }
     };
@@ -82,25 +82,25 @@ async fn obtain(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
         Err(LockError::Closed) => Err(failed(&a.lock, &LockError::Closed).exits(NOT_CONNECTED)),
         Err(e @ (LockError::Taken | LockError::Timeout)) => {
             let within = within.filter(|d| !d.is_zero());
-            let when = within.map_or("at once".to_owned(), |d| format!("within {d:?}"));
+            let when = within.map_or("immediately".to_owned(), |d| format!("within {d:?}"));
             let held = held(ch, &a.lock).await.unwrap_or_else(|| e.to_string());
-            let what =
-                format!("lock {} was not to be had {when}: {held}", output::escaped(&a.lock));
-            Err(Failure::run(what).coded(e.code()).exits(NOT_OBTAINED))
+            let message =
+                format!("could not acquire lock {} {when}: {held}", output::escaped(&a.lock));
+            Err(Failure::run(message).coded(e.code()).exits(NOT_ACQUIRED))
         }
-        Err(e) => Err(failed(&a.lock, &e).exits(NOT_OBTAINED)),
+        Err(e) => Err(failed(&a.lock, &e).exits(NOT_ACQUIRED)),
     }
 }
 
-/// Who has it, in words, if that can be found out.
+/// Describes the lock's status, or returns `None` if the query fails.
 async fn held(ch: &Channel, name: &str) -> Option<String> {
-    let status = ch.lock(name).status(ASKING).await.ok()?;
+    let status = ch.lock(name).status(STATUS_TIMEOUT).await.ok()?;
     output::named(ch, &ch.view()).await;
-    Some(in_words(ch, &status))
+    Some(describe(ch, &status))
 }
 
-/// Runs the command, until it ends or the lock is lost.
-async fn under(
+/// Runs the command until it exits or the lock is lost.
+async fn run_locked(
     a: &LockRunArgs,
     ch: &Channel,
     guard: LockGuard,
@@ -118,12 +118,12 @@ async fn under(
                 let stopped = child.stop(a.grace).await?;
                 return Err(lost(a, ch, why, stopped).await);
             }
-            code = signals.next() => child.pass_on(code),
+            code = signals.next() => child.forward_signal(code),
         }
     };
     match guard.unlock().await {
         Ok(()) => Ok(ended.code()),
-        // It was lost while the command ended.
+        // The lock was lost while the command was exiting.
         Err(LockError::Lost) => Err(failed(&a.lock, &LockError::Lost).exits(LOST)),
         Err(e) => {
             anstream::eprintln!("warning: lock {}: {e}", output::escaped(&a.lock));
@@ -132,11 +132,11 @@ async fn under(
     }
 }
 
-async fn lost(a: &LockRunArgs, ch: &Channel, why: LockLoss, stopped: Ended) -> Failure {
+async fn lost(a: &LockRunArgs, ch: &Channel, why: LockLoss, stopped: Exit) -> Failure {
     let how = match stopped {
-        Ended::Code(code) => format!("was stopped and exited with {code}"),
-        Ended::Signal(9) => format!("did not end within {:?} and was killed", a.grace),
-        Ended::Signal(n) => format!("was stopped by signal {n}"),
+        Exit::Code(code) => format!("was stopped and exited with {code}"),
+        Exit::Signal(9) => format!("did not exit within {:?} and was killed", a.grace),
+        Exit::Signal(n) => format!("was stopped by signal {n}"),
     };
     let now = held(ch, &a.lock).await.map(|held| format!("; now {held}")).unwrap_or_default();
     let name = output::escaped(&a.lock);

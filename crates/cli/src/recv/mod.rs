@@ -1,4 +1,4 @@
-//! `recv`: prints, stores or sums up the messages of a cluster.
+//! `recv`: prints, stores or summarizes the messages of a cluster.
 //!
 //! A message is acknowledged when the next event is requested, so events are requested only after
 //! the previous ones have been written. See
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
 /// Why the command ends without acknowledging the messages that it holds.
 enum Abort {
     Write(io::Error),
-    /// The output still blocked after the command was told to stop.
+    /// The output was still blocked after a signal or the deadline.
     Blocked(Reason),
     Closed,
 }
@@ -105,7 +105,8 @@ impl Receiver<'_> {
         })
     }
 
-    /// Writes messages until `--count` is reached (`None`) or the command is told to stop.
+    /// Writes messages until `--count` is reached (`None`), a signal arrives or the deadline
+    /// passes.
     async fn receive(&mut self) -> Result<Option<Reason>, Abort> {
         let mut remaining = self.args.count.unwrap_or(u64::MAX);
         let mut pace = self.args.rate.map(Pace::new);
@@ -173,8 +174,8 @@ impl Receiver<'_> {
         }
     }
 
-    /// Answers the senders' confirmation requests before leaving, for at most `limit`. Messages
-    /// that arrive now are not written, so they are reported to their senders as failed.
+    /// Acknowledges the senders' confirmation requests before leaving, for at most `limit`.
+    /// Messages that arrive now are not written, so they are reported to their senders as failed.
     async fn linger(&mut self, limit: Duration) {
         let start = Instant::now();
         let mut deadline = start + MIN_LINGER;

@@ -1,4 +1,4 @@
-//! Formats what `recv` receives and writes it out.
+//! Formats and writes the output of `recv`.
 
 use super::sink::Sink;
 use crate::args::RecvArgs;
@@ -89,7 +89,7 @@ impl Printer {
                 }
             }
             Event::Primary { view, primary_status } if self.json => {
-                let fields = output::primacy_json(*view, *primary_status);
+                let fields = output::primary_status_json(*view, *primary_status);
                 self.stdout.push_line(&output::object_line("primary", fields));
             }
             Event::Primary { primary_status, .. } => {

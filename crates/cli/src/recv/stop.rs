@@ -6,7 +6,7 @@ use crate::signals::Signals;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How long a write may still take once the command has been told to stop.
+/// Time allowed for a pending write after a signal or the deadline.
 const WRITE_GRACE: Duration = Duration::from_secs(2);
 
 /// How long the process may live after a signal. Exceeds the time that `Channel::close` may take.

@@ -23,7 +23,7 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let input = Input::open(args)?;
     let (ch, events) = join::join(&args.cluster, &args.join).await?;
-    // Tells other senders that this member does not receive.
+    // Signals to other senders that this member does not receive messages.
     drop(events);
     let send_and_report = async {
         let summary = transfer(args, input, &ch).await?;

@@ -6,10 +6,10 @@
 use rgroups::Address;
 use std::collections::BTreeMap;
 
-/// A member's answer to a confirmation request or probe.
+/// A member's response to a confirmation request or probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// It has consumed this many messages; `None` answers a probe, which covers no message.
+pub(super) enum Response {
+    /// The member has consumed this many messages; `None` for a probe, which covers no message.
     Acknowledged(Option<u64>),
     /// It could not process a message.
     Failed,
@@ -103,16 +103,16 @@ impl Recipients {
         }
     }
 
-    /// Records an answer of `member`.
-    pub(super) fn answered(&mut self, member: Address, answer: Answer) {
+    /// Records a response from `member`.
+    pub(super) fn record_response(&mut self, member: Address, response: Response) {
         let Some(recipient) = self.members.get_mut(&member) else { return };
-        recipient.role = match (recipient.role, answer) {
-            (Role::Unknown | Role::Receiver, Answer::Acknowledged(_)) => Role::Receiver,
-            (Role::Unknown | Role::NotReceiving, Answer::NotReceiving) => Role::NotReceiving,
+        recipient.role = match (recipient.role, response) {
+            (Role::Unknown | Role::Receiver, Response::Acknowledged(_)) => Role::Receiver,
+            (Role::Unknown | Role::NotReceiving, Response::NotReceiving) => Role::NotReceiving,
             // Includes a receiver that stopped receiving part of the way through.
             _ => Role::Failed,
         };
-        if let Answer::Acknowledged(covered) = answer
+        if let Response::Acknowledged(covered) = response
             && recipient.presence != Presence::Returned
         {
             recipient.confirmed = recipient.confirmed.max(covered);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_left_before_the_transfer_began_is_not_addressed() {
+    fn member_that_left_before_start_is_not_addressed() {
         let mut recipients = Recipients::new([b()]);
         recipients.view_changed(&[], &[]);
         recipients.begin();
@@ -163,44 +163,44 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_left_is_confirmed_only_up_to_its_last_acknowledgement() {
+    fn departed_member_is_confirmed_up_to_its_last_ack() {
         let mut recipients = Recipients::new([b()]);
         recipients.view_changed(&[], &[]);
-        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        recipients.record_response(b(), Response::Acknowledged(Some(5)));
         assert_eq!(status(&recipients, 5), Some(Status::Confirmed));
         assert_eq!(status(&recipients, 6), Some(Status::Left));
     }
 
     #[test]
-    fn an_acknowledgement_after_a_return_does_not_cover_the_gap() {
+    fn ack_after_return_does_not_cover_the_gap() {
         let mut recipients = Recipients::new([b()]);
         recipients.view_changed(&[], &[]);
         recipients.view_changed(&[b()], &[]);
-        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        recipients.record_response(b(), Response::Acknowledged(Some(5)));
         assert_eq!(status(&recipients, 5), Some(Status::Left));
     }
 
     #[test]
-    fn a_merge_reveals_an_exclusion_that_only_the_other_side_saw() {
+    fn merge_reveals_one_sided_exclusion() {
         let mut recipients = Recipients::new([b()]);
         recipients.view_changed(&[b()], &[b()]);
-        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        recipients.record_response(b(), Response::Acknowledged(Some(5)));
         assert_eq!(status(&recipients, 5), Some(Status::Left));
     }
 
     #[test]
     fn a_failure_is_not_undone_by_a_later_acknowledgement() {
         let mut recipients = Recipients::new([b()]);
-        recipients.answered(b(), Answer::Failed);
-        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        recipients.record_response(b(), Response::Failed);
+        recipients.record_response(b(), Response::Acknowledged(Some(5)));
         assert_eq!(status(&recipients, 5), Some(Status::Failed));
     }
 
     #[test]
     fn a_receiver_that_stops_receiving_has_failed() {
         let mut recipients = Recipients::new([b()]);
-        recipients.answered(b(), Answer::Acknowledged(None));
-        recipients.answered(b(), Answer::NotReceiving);
+        recipients.record_response(b(), Response::Acknowledged(None));
+        recipients.record_response(b(), Response::NotReceiving);
         assert_eq!(status(&recipients, 5), Some(Status::Failed));
     }
 
@@ -210,7 +210,7 @@ mod tests {
         assert!(recipients.add(b(), 2));
         recipients.view_changed(&[], &[]);
         assert_eq!(status(&recipients, 5), None);
-        recipients.answered(b(), Answer::Acknowledged(None));
+        recipients.record_response(b(), Response::Acknowledged(None));
         assert_eq!(status(&recipients, 5), Some(Status::Left));
     }
 
@@ -220,7 +220,7 @@ mod tests {
         recipients.add(b(), 2);
         assert_eq!(status(&recipients, 2), None);
         assert_eq!(status(&recipients, 5), Some(Status::TimedOut));
-        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        recipients.record_response(b(), Response::Acknowledged(Some(5)));
         assert_eq!(status(&recipients, 5), Some(Status::JoinedLate));
     }
 }

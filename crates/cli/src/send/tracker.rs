@@ -1,7 +1,7 @@
 //! Requests confirmations and follows view changes while a transfer runs.
 
 use super::input::Input;
-use super::recipients::{Answer, Recipients, Status};
+use super::recipients::{Recipients, Response, Status};
 use crate::args::SendArgs;
 use crate::failure::Failure;
 use crate::{confirmation, members, output};
@@ -20,10 +20,10 @@ use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 /// can confirm and leave while the sender still waits for input.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the first message waits for the answers to the probes.
+/// Maximum time to delay the first message while waiting for responses to the probes.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
 
-/// No further idle confirmations are requested while this many requests are unanswered.
+/// No further idle confirmations are requested while this many requests are outstanding.
 const MAX_PENDING: usize = 32;
 
 /// The result of a transfer for one member.
@@ -105,7 +105,7 @@ struct Task {
 }
 
 impl Task {
-    /// Waits for each member to answer its probe or leave. Without this, another sender that is
+    /// Waits for each member to respond to its probe or leave. Without this, another sender that is
     /// just leaving would be reported as a lost receiver.
     async fn identify_receivers(&mut self, args: &SendArgs) -> Result<(), Failure> {
         self.remember_names();
@@ -180,7 +180,7 @@ impl Task {
         if member.is_rgroups() {
             self.spawn(confirmation::probe(member), None);
         } else {
-            self.recipients.answered(member, Answer::Acknowledged(None));
+            self.recipients.record_response(member, Response::Acknowledged(None));
         }
     }
 
@@ -212,16 +212,16 @@ impl Task {
     fn apply_reply(&mut self, (covers, outcome): Reply) -> Result<(), Failure> {
         let outcome = match outcome {
             Ok(outcome) => outcome,
-            // The view without that member reports it.
+            // The view that removes this member reports its departure.
             Err(SendError::NotMember(_)) => return Ok(()),
             Err(e) => return Err(Failure::run(e.to_string())),
         };
-        for (members, answer) in [
-            (&outcome.acknowledged, Answer::Acknowledged(covers)),
-            (&outcome.failed, Answer::Failed),
-            (&outcome.not_receiving, Answer::NotReceiving),
+        for (members, response) in [
+            (&outcome.acknowledged, Response::Acknowledged(covers)),
+            (&outcome.failed, Response::Failed),
+            (&outcome.not_receiving, Response::NotReceiving),
         ] {
-            members.iter().for_each(|member| self.recipients.answered(*member, answer));
+            members.iter().for_each(|member| self.recipients.record_response(*member, response));
         }
         Ok(())
     }

@@ -1,15 +1,15 @@
-//! `sim`: clusters from one seed.
+//! `sim`: runs clusters in the deterministic simulator.
 
-mod checked;
-mod covered;
+mod checks;
+mod coverage;
 mod replay;
 mod scale;
-mod small;
+mod shrink;
 
 use crate::args::{SimAction, SimArgs, SimShape};
 use crate::failure::Failure;
 use crate::output;
-use rgroups_sim::explore::{Found, Limits, Situation, Victim};
+use rgroups_sim::explore::{Exploration, Limits, Situation, Victim};
 use rgroups_sim::swarm::{Feature, Generator, Outcome, Profile, Selection, Tasks};
 use rgroups_sim::{explore, script, swarm};
 use serde_json::json;
@@ -17,10 +17,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Progress is told each time so many seeds are done.
-const TELL_EVERY: u64 = 100;
+/// Number of seeds between progress reports.
+const PROGRESS_SEEDS: u64 = 100;
 
-/// Runs the command. Exit code 6: a check found something.
+/// Runs the command. Exit code 6: a check failed.
 pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
     match &a.action {
         SimAction::Run { seeds, first, shape, threads, coverage, floors } => {
@@ -40,19 +40,19 @@ pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
             replay::run(source, &generator(shape)?, &part, save.as_deref(), *hash, json)
         }
         SimAction::Shrink { seed, shape, within } => {
-            small::shrink(*seed, &generator(shape)?.task(*seed), *within, json)
+            shrink::shrink(*seed, &generator(shape)?.task(*seed), *within, json)
         }
         SimAction::Scale { members, transport, kinds } => {
             let medium = transport.parse().map_err(Failure::usage)?;
             if members.iter().any(|n| !(3..=5_000).contains(n)) {
-                return Err(Failure::usage("--members: 3 to 5000"));
+                return Err(Failure::usage("--members must be from 3 to 5000"));
             }
             Ok(scale::run(members, medium, *kinds, json))
         }
         SimAction::Explore { situation, losses, crashes, late, at_most, gone } => {
             if situation != "tail-repair" {
                 return Err(Failure::usage(format!(
-                    "no situation {situation:?}; there is tail-repair"
+                    "unknown scenario {situation:?}; expected tail-repair"
                 )));
             }
             let (losses, crashes, late) = (*losses, *crashes, *late);
@@ -67,7 +67,7 @@ fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// The generator that the options describe.
+/// Builds the scenario generator from the options.
 fn generator(shape: &SimShape) -> Result<Generator, Failure> {
     fn parsed<T>(
         option: Option<&String>,
@@ -76,7 +76,7 @@ fn generator(shape: &SimShape) -> Result<Generator, Failure> {
         option.map(|text| parse(text)).transpose().map_err(Failure::usage)
     }
     if shape.members.is_some_and(|n| !(1..=100).contains(&n)) {
-        return Err(Failure::usage("--members: 1 to 100"));
+        return Err(Failure::usage("--members must be from 1 to 100"));
     }
     let features = [
         (Feature::Sends, shape.sends.or((shape.profile == "sends").then_some(true))),
@@ -124,13 +124,13 @@ fn run_seeds(
     floors: Option<&Path>,
     json: bool,
 ) -> Result<u8, Failure> {
-    let floors = floors.map(checked::floors).transpose()?;
+    let floors = floors.map(checks::floors).transpose()?;
     let began = Instant::now();
     let done = AtomicU64::new(0);
     let summary = swarm::run(first..first + n, tasks, threads, &|outcome| {
         report(outcome, &tasks.task(outcome.seed).replay_command(outcome.seed), json);
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
-        if done.is_multiple_of(TELL_EVERY) && done < n {
+        if done.is_multiple_of(PROGRESS_SEEDS) && done < n {
             let seconds = began.elapsed().as_secs_f64();
             let left = seconds / done as f64 * (n - done) as f64;
             anstream::eprintln!("{done} of {n} seeds, {seconds:.0} s, about {left:.0} s to go");
@@ -159,12 +159,12 @@ fn run_seeds(
             t.time.as_secs_f64()
         ));
     }
-    let reached = checked::report(&summary.tally, floors.as_ref(), json);
-    covered::report(&summary.coverage, coverage, json);
+    let reached = checks::report(&summary.tally, floors.as_ref(), json);
+    coverage::report(&summary.coverage, coverage, json);
     Ok(if failed == 0 && reached { 0 } else { 6 })
 }
 
-/// A failing seed: what it violates, and the command that repeats it.
+/// Prints the violations of a failing seed, and the commands that replay and shrink it.
 fn report(outcome: &Outcome, replay: &str, json: bool) {
     if outcome.violations.is_empty() {
         return;
@@ -185,31 +185,31 @@ fn report(outcome: &Outcome, replay: &str, json: bool) {
     }
 }
 
-/// Who is gone in the cases that are explored, with their names.
+/// Returns the cases selected by `--gone`: the crashed member and the name of the case.
 fn cases(gone: Option<&str>) -> Result<Vec<(Victim, &'static str)>, Failure> {
     let all = [(Victim::Member, "member"), (Victim::Coordinator, "coordinator")];
     let cases: Vec<_> = all.into_iter().filter(|(_, n)| gone.is_none_or(|g| g == *n)).collect();
     match cases.is_empty() {
-        true => Err(Failure::usage("--gone: member or coordinator")),
+        true => Err(Failure::usage("--gone must be member or coordinator")),
         false => Ok(cases),
     }
 }
 
-/// How often the state of an exploration is told.
-const TELL_AFTER: Duration = Duration::from_secs(5);
+/// Interval between progress reports during an exploration.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, Failure> {
     let mut sound = true;
     for (victim, name) in cases {
         let began = Instant::now();
-        let mut told = began;
-        let found = explore::explore(&Situation::new(*victim), limits, &mut |f: &Found| {
-            if told.elapsed() >= TELL_AFTER {
-                told = Instant::now();
+        let mut last_report = began;
+        let found = explore::explore(&Situation::new(*victim), limits, &mut |f: &Exploration| {
+            if last_report.elapsed() >= PROGRESS_INTERVAL {
+                last_report = Instant::now();
                 let seconds = began.elapsed().as_secs_f64();
                 anstream::eprintln!(
-                    "a {name} is gone: {} states, {} runs, the longest of {} choices, {} open, \
-                     {} states of nodes, {seconds:.0} s",
+                    "{name} crashed: {} states, {} runs, longest run {} choices, {} open, \
+                     {} node states, {seconds:.0} s",
                     f.states,
                     f.runs,
                     f.longest,
@@ -223,14 +223,14 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
             for v in &f.violations {
                 output::line(&format!("{name}: {v}"));
             }
-            f.story.iter().for_each(|step| output::line(&format!("  {step}")));
+            f.path_description.iter().for_each(|step| output::line(&format!("  {step}")));
         }
         report_explored(name, &found, began.elapsed().as_secs_f64(), json);
     }
     Ok(if sound { 0 } else { 6 })
 }
 
-fn report_explored(name: &str, found: &Found, seconds: f64, json: bool) {
+fn report_explored(name: &str, found: &Exploration, seconds: f64, json: bool) {
     if json {
         return output::object(
             "explored",
@@ -243,8 +243,8 @@ fn report_explored(name: &str, found: &Found, seconds: f64, json: bool) {
         );
     }
     output::line(&format!(
-        "a {name} is gone: {} states, {} steps between them, {} runs to an end ({} of them without \
-         certainty, {} broken) with {} outcomes, the longest of {} choices; {} in {seconds:.0} s",
+        "{name} crashed: {} states, {} transitions, {} finished runs ({} with agreement unknown, \
+         {} with violations), {} outcomes, longest run {} choices; {} in {seconds:.0} s",
         found.states,
         found.steps,
         found.runs,
@@ -252,7 +252,7 @@ fn report_explored(name: &str, found: &Found, seconds: f64, json: bool) {
         found.broken,
         found.outcomes,
         found.longest,
-        if found.complete { "nothing left" } else { "NOT complete" },
+        if found.complete { "complete" } else { "NOT complete" },
     ));
 }
 

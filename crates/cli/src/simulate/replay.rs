@@ -1,4 +1,4 @@
-//! `sim replay`.
+//! `sim replay`: reruns one seed or saved scenario.
 
 use super::{Failure, output, report};
 use rgroups_sim::swarm;

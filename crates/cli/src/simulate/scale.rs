@@ -1,11 +1,11 @@
-//! `sim scale`: tables for people (and documents), or objects.
+//! `sim scale`: prints the cost of membership changes as Markdown tables or JSON objects.
 
 use super::output;
 use rgroups_sim::scale;
 use rgroups_sim::scale::{Measured, Medium};
 use serde_json::{Value, json};
 
-/// Exit code 6: a group did not come together.
+/// Runs the command. Exit code 6: a group did not converge.
 pub(super) fn run(sizes: &[usize], medium: Medium, kinds: bool, json: bool) -> u8 {
     if !json {
         output::line(
@@ -24,7 +24,7 @@ pub(super) fn run(sizes: &[usize], medium: Medium, kinds: bool, json: bool) -> u
         }));
     }
     if kinds && !json {
-        all.iter().for_each(of_each_kind);
+        all.iter().for_each(print_by_kind);
     }
     if all.iter().all(|m| m.took.is_some()) { 0 } else { 6 }
 }
@@ -58,8 +58,8 @@ fn row(m: &Measured) -> String {
     )
 }
 
-/// What each kind cost, by members: messages and bytes of one member.
-fn of_each_kind(m: &Measured) {
+/// Prints the messages and bytes of each message kind, in total and per member.
+fn print_by_kind(m: &Measured) {
     output::line("");
     output::line(&format!("{} members, {}:", m.members, m.step.name()));
     output::line("");

@@ -1,4 +1,5 @@
-//! The control socket between `up` and `up-ctl`: one line of JSON each way per connection.
+//! The control socket between `up` and `up-ctl`. Each connection carries one JSON line in each
+//! direction.
 
 use crate::args::{UpAction, UpCtlArgs};
 use crate::failure::Failure;
@@ -10,60 +11,60 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
-/// A request may take this long: `partition` and `heal` wait for the views.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+/// Timeout for a request. It is long because `partition` and `heal` wait for the new views.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What `up-ctl` asks for.
+/// A request from `up-ctl`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
 pub(crate) enum Request {
     /// Kill a member.
     Kill {
-        /// Which.
+        /// The member's name.
         member: String,
     },
-    /// Let a member leave.
+    /// Make a member leave.
     Leave {
-        /// Which.
+        /// The member's name.
         member: String,
     },
-    /// Let a member stand still.
+    /// Pause a member.
     Pause {
-        /// Which.
+        /// The member's name.
         member: String,
-        /// For how long.
+        /// The duration of the pause, in milliseconds.
         ms: u64,
     },
     /// Start a member.
     Add {
-        /// Its name.
+        /// The member's name; `None` selects the next unused letter.
         member: Option<String>,
     },
-    /// Cut the network between groups.
+    /// Partition the network between groups.
     Partition {
-        /// The groups.
+        /// The member names in each group.
         groups: Vec<Vec<String>>,
     },
-    /// Undo partitions.
+    /// Heal all partitions.
     Heal,
-    /// Who is there.
+    /// List the members.
     Status,
     /// Stop the cluster.
     Stop,
 }
 
-/// What `up` answers.
+/// A reply from `up`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Reply {
-    /// Whether it was done.
+    /// Whether the request succeeded.
     pub(crate) ok: bool,
-    /// In words.
+    /// The human-readable result.
     pub(crate) text: String,
-    /// For programs.
+    /// The machine-readable result.
     pub(crate) data: Value,
 }
 
-/// Where the control socket of this user and name is.
+/// Returns the path of the current user's control socket called `name`.
 pub(crate) fn socket_path(name: &str) -> Result<PathBuf, Failure> {
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
         return Err(Failure::usage(format!("--control {name:?}: use letters, digits, - and _")));
@@ -74,13 +75,13 @@ pub(crate) fn socket_path(name: &str) -> Result<PathBuf, Failure> {
     Ok(dir.join(format!("rgroups-up-{user}-{name}.sock")))
 }
 
-/// The command `up-ctl`.
+/// Runs the `up-ctl` command.
 pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
     let request = request(&a.action)?;
     let path = socket_path(&a.control)?;
-    let reply = tokio::time::timeout(ANSWER_WITHIN, ask(&path, &request)).await;
+    let reply = tokio::time::timeout(REPLY_TIMEOUT, exchange(&path, &request)).await;
     let reply = reply.map_err(|_| {
-        Failure::run(format!("the cluster did not answer within {ANSWER_WITHIN:?}"))
+        Failure::run(format!("the cluster did not reply within {REPLY_TIMEOUT:?}"))
     })??;
     if json {
         output::object("reply", serde_json::json!({"ok": reply.ok, "data": reply.data}));
@@ -94,18 +95,18 @@ pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
     Ok(0)
 }
 
-async fn ask(path: &PathBuf, request: &Request) -> Result<Reply, Failure> {
+async fn exchange(path: &PathBuf, request: &Request) -> Result<Reply, Failure> {
     let stream = UnixStream::connect(path).await.map_err(|e| {
         Failure::run(format!("no cluster to control at {}: {e}", path.display()))
             .hint("start one in another terminal: rgroups up --nodes 3")
     })?;
     let (read, mut write) = stream.into_split();
-    let broken = |e: std::io::Error| Failure::run(format!("the control connection broke: {e}"));
+    let broken = |e: std::io::Error| Failure::run(format!("control connection failed: {e}"));
     let line = serde_json::to_string(request).map_err(|e| Failure::run(e.to_string()))? + "\n";
     write.write_all(line.as_bytes()).await.map_err(broken)?;
-    let mut answer = String::new();
-    BufReader::new(read).take(1 << 20).read_line(&mut answer).await.map_err(broken)?;
-    serde_json::from_str(&answer).map_err(|e| Failure::run(format!("unreadable answer: {e}")))
+    let mut reply_line = String::new();
+    BufReader::new(read).take(1 << 20).read_line(&mut reply_line).await.map_err(broken)?;
+    serde_json::from_str(&reply_line).map_err(|e| Failure::run(format!("invalid reply: {e}")))
 }
 
 fn request(action: &UpAction) -> Result<Request, Failure> {
@@ -123,7 +124,7 @@ fn request(action: &UpAction) -> Result<Request, Failure> {
     })
 }
 
-/// `A,B / C`, in any splitting into arguments.
+/// Parses `A,B / C`, regardless of how it is split into arguments.
 fn parse_groups(words: &[String]) -> Result<Vec<Vec<String>>, Failure> {
     let text = words.join(" ");
     let groups: Vec<Vec<String>> = text
@@ -134,8 +135,10 @@ fn parse_groups(words: &[String]) -> Result<Vec<Vec<String>>, Failure> {
         })
         .collect();
     if groups.len() < 2 || groups.iter().any(Vec::is_empty) {
-        return Err(Failure::usage(format!("{text:?} names no two groups"))
-            .hint("write: rgroups up-ctl partition A,B / C"));
+        return Err(Failure::usage(format!(
+            "{text:?} does not specify at least two non-empty groups"
+        ))
+        .hint("for example: rgroups up-ctl partition A,B / C"));
     }
     let mut all: Vec<&String> = groups.iter().flatten().collect();
     all.sort();
@@ -162,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn one_group_or_a_member_in_two_groups_is_refused() {
+    fn invalid_groups_are_rejected() {
         assert!(groups("A,B").is_err());
         assert!(groups("A / ").is_err());
         assert!(groups("A,B / B").is_err());
     }
 
     #[test]
-    fn control_names_cannot_leave_their_folder() {
+    fn control_name_cannot_escape_its_directory() {
         assert!(socket_path("../x").is_err());
         assert!(socket_path("second-1").is_ok());
     }

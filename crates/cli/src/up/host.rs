@@ -1,7 +1,7 @@
-//! Where a member runs: in a process of its own, or as a task of this one.
+//! Runs a member, either as a child process or as a task in this process.
 
 use super::member::{Member, serve};
-use super::{Order, Report};
+use super::{Instruction, Report};
 use crate::args::{StackArgs, Transport};
 use crate::failure::Failure;
 use crate::join;
@@ -14,9 +14,9 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// What all members of a cluster have in common.
+/// The settings common to all members of a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct ClusterSpec {
     pub(crate) cluster: String,
     pub(crate) transport: Transport,
     pub(crate) hosts: Vec<Endpoint>,
@@ -24,9 +24,9 @@ pub(crate) struct Shape {
     pub(crate) every: Duration,
 }
 
-/// A running member.
+/// A handle to a running member.
 pub(crate) struct Host {
-    orders: mpsc::Sender<Order>,
+    instructions: mpsc::Sender<Instruction>,
     kind: Kind,
 }
 
@@ -36,41 +36,41 @@ enum Kind {
 }
 
 impl Host {
-    /// Starts member `name`; what it reports comes out of `reports` under its name.
+    /// Starts the member `name`. Its reports are sent to `reports`, tagged with that name.
     pub(crate) fn start(
         name: &str,
-        shape: &Shape,
+        spec: &ClusterSpec,
         reports: mpsc::Sender<(String, Report)>,
     ) -> Result<Host, Failure> {
-        match shape.transport {
-            Transport::Udp | Transport::Tcp => Self::process(name, shape, reports),
-            Transport::Inproc => Self::task(name, shape, reports),
+        match spec.transport {
+            Transport::Udp | Transport::Tcp => Self::process(name, spec, reports),
+            Transport::Inproc => Self::task(name, spec, reports),
         }
     }
 
     fn process(
         name: &str,
-        shape: &Shape,
+        spec: &ClusterSpec,
         reports: mpsc::Sender<(String, Report)>,
     ) -> Result<Host, Failure> {
         let program = std::env::current_exe()
-            .map_err(|e| Failure::run(format!("cannot find the own program: {e}")))?;
+            .map_err(|e| Failure::run(format!("cannot locate the rgroups executable: {e}")))?;
         let mut command = Command::new(program);
         command
-            .args(["up-member", "--name", name, "--cluster", &shape.cluster])
-            .args(["--transport", shape.transport.name()])
-            .args(["--every", &format!("{}ms", shape.every.as_millis())])
+            .args(["up-member", "--name", name, "--cluster", &spec.cluster])
+            .args(["--transport", spec.transport.name()])
+            .args(["--every", &format!("{}ms", spec.every.as_millis())])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
-        if !shape.hosts.is_empty() {
-            let list: Vec<String> = shape.hosts.iter().map(ToString::to_string).collect();
+        if !spec.hosts.is_empty() {
+            let list: Vec<String> = spec.hosts.iter().map(ToString::to_string).collect();
             command.args(["--hosts", &list.join(",")]);
         }
-        if let Some(file) = &shape.stack.config {
+        if let Some(file) = &spec.stack.config {
             command.args(["--config", file]);
         }
-        for d in &shape.stack.define {
+        for d in &spec.stack.define {
             command.args(["-D", d]);
         }
         let mut child = command
@@ -79,9 +79,9 @@ impl Host {
         let (Some(mut stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Failure::run(format!("member {name} has no pipes")));
         };
-        let (orders, mut orders_out) = mpsc::channel::<Order>(16);
+        let (instructions, mut instructions_out) = mpsc::channel::<Instruction>(16);
         tokio::spawn(async move {
-            while let Some(o) = orders_out.recv().await {
+            while let Some(o) = instructions_out.recv().await {
                 let Ok(mut line) = serde_json::to_string(&o) else { return };
                 line.push('\n');
                 if stdin.write_all(line.as_bytes()).await.is_err() {
@@ -100,21 +100,21 @@ impl Host {
             }
             let _ = reports.send((name, Report::Ended)).await;
         });
-        Ok(Host { orders, kind: Kind::Process(child) })
+        Ok(Host { instructions, kind: Kind::Process(child) })
     }
 
     fn task(
         name: &str,
-        shape: &Shape,
+        spec: &ClusterSpec,
         reports: mpsc::Sender<(String, Report)>,
     ) -> Result<Host, Failure> {
         let member = Member {
             name: name.to_owned(),
-            cluster: shape.cluster.clone(),
-            config: join::config(shape.transport, &shape.hosts, &shape.stack)?,
-            every: shape.every,
+            cluster: spec.cluster.clone(),
+            config: join::config(spec.transport, &spec.hosts, &spec.stack)?,
+            every: spec.every,
         };
-        let (orders, orders_in) = mpsc::channel(16);
+        let (instructions, instructions_in) = mpsc::channel(16);
         let (own, mut own_out) = mpsc::channel(256);
         let name = name.to_owned();
         tokio::spawn(async move {
@@ -125,28 +125,31 @@ impl Host {
             }
             let _ = reports.send((name, Report::Ended)).await;
         });
-        Ok(Host { orders, kind: Kind::Task(tokio::spawn(serve(member, orders_in, own))) })
+        Ok(Host {
+            instructions,
+            kind: Kind::Task(tokio::spawn(serve(member, instructions_in, own))),
+        })
     }
 
-    /// Gives an order; a member that is gone does not hear it.
-    pub(crate) async fn order(&self, o: Order) {
-        let _ = self.orders.send(o).await;
+    /// Sends an instruction; does nothing if the member has exited.
+    pub(crate) async fn instruct(&self, o: Instruction) {
+        let _ = self.instructions.send(o).await;
     }
 
-    /// Stops the process of the member, or lets it go on.
-    pub(crate) fn stand_still(&self, still: bool) -> Result<(), Failure> {
+    /// Pauses or resumes the member's process.
+    pub(crate) fn set_paused(&self, paused: bool) -> Result<(), Failure> {
         let Kind::Process(child) = &self.kind else {
-            return Err(Failure::run("members in one process cannot stand still alone"));
+            return Err(Failure::run("cannot pause an in-process member"));
         };
-        // No identity: it has ended and was waited for.
+        // There is no PID once the process has exited and been reaped.
         let pid = child.id().and_then(|id| Pid::from_raw(id as i32));
-        let pid = pid.ok_or_else(|| Failure::run("the member has ended"))?;
-        let signal = if still { Signal::STOP } else { Signal::CONT };
+        let pid = pid.ok_or_else(|| Failure::run("the member has exited"))?;
+        let signal = if paused { Signal::STOP } else { Signal::CONT };
         kill_process(pid, signal)
             .map_err(|e| Failure::run(format!("cannot signal the member: {e}")))
     }
 
-    /// Ends the member without letting it leave.
+    /// Kills the member without a graceful leave.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
         match &mut self.kind {
             Kind::Process(child) => {

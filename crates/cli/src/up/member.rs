@@ -1,6 +1,6 @@
-//! One member: joins, multicasts at a steady pace, reports what it sees, obeys orders.
+//! A member of `up`: joins, multicasts at a steady rate, reports events and follows instructions.
 
-use super::{Order, Report, SeenView};
+use super::{Instruction, Report, SeenView};
 use crate::args::UpMemberArgs;
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc;
 
-/// How often the traffic counters are reported.
-const REPORT_EVERY: Duration = Duration::from_millis(500);
+/// Interval between reports of the traffic counters.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A member to run.
+/// The settings of one member.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) name: String,
@@ -23,8 +23,8 @@ pub(crate) struct Member {
     pub(crate) every: Duration,
 }
 
-/// The hidden command: a member in a process of its own, orders on standard input, reports on
-/// standard output. Ends with its parent.
+/// Runs the hidden `up-member` command, which reads instructions from standard input and writes
+/// reports to standard output. Exits when its parent does.
 pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let member = Member {
@@ -33,20 +33,20 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
         config: join::config(a.transport, &a.hosts, &a.stack)?,
         every: a.every,
     };
-    let (orders_in, orders) = mpsc::channel(16);
+    let (instructions_in, instructions) = mpsc::channel(16);
     let (reports, mut reports_out) = mpsc::channel(256);
     tokio::spawn(async move {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(line)) = lines.next_line().await {
-            let Ok(order) = serde_json::from_str::<Order>(&line) else { continue };
-            if orders_in.send(order).await.is_err() {
+            let Ok(instruction) = serde_json::from_str::<Instruction>(&line) else { continue };
+            if instructions_in.send(instruction).await.is_err() {
                 return;
             }
         }
-        // The parent is gone: leave as if told to.
-        let _ = orders_in.send(Order::Leave).await;
+        // The parent has exited, so leave.
+        let _ = instructions_in.send(Instruction::Leave).await;
     });
-    let work = tokio::spawn(serve(member, orders, reports));
+    let work = tokio::spawn(serve(member, instructions, reports));
     let mut code = 0;
     loop {
         tokio::select! {
@@ -57,7 +57,7 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
                 },
                 None => break,
             },
-            // The terminal sends its signal to all processes; the parent gives the order.
+            // The terminal signals all processes; wait for the parent's instruction to leave.
             c = signals.next() => code = c,
         }
     }
@@ -65,10 +65,10 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
     Ok(if code == 130 { 0 } else { code })
 }
 
-/// Runs a member until it is told to leave; every end is reported.
+/// Runs a member until it is instructed to leave, and reports how it ended.
 pub(crate) async fn serve(
     m: Member,
-    mut orders: mpsc::Receiver<Order>,
+    mut instructions: mpsc::Receiver<Instruction>,
     reports: mpsc::Sender<Report>,
 ) {
     let began = Instant::now();
@@ -84,7 +84,7 @@ pub(crate) async fn serve(
     let address = physical_address(&ch).await;
     let joined = Report::Joined { address, ms };
     if reports.send(joined).await.is_ok() {
-        participate(&ch, events, &m, &mut orders, &reports).await;
+        participate(&ch, events, &m, &mut instructions, &reports).await;
     }
     let clean = ch.close().await.is_ok();
     let _ = reports.send(Report::Left { clean }).await;
@@ -94,15 +94,15 @@ async fn participate(
     ch: &Channel,
     mut events: Events,
     m: &Member,
-    orders: &mut mpsc::Receiver<Order>,
+    instructions: &mut mpsc::Receiver<Instruction>,
     reports: &mpsc::Sender<Report>,
 ) {
     let idle = m.every.is_zero();
     let pace = if idle { Duration::from_secs(3600) } else { m.every };
-    let mut beat = tokio::time::interval(pace);
-    beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let mut tell = tokio::time::interval(REPORT_EVERY);
-    let (mut sent, mut delivered, mut told) = (0u64, 0u64, (0, 0));
+    let mut send_timer = tokio::time::interval(pace);
+    send_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
+    let (mut sent, mut delivered, mut reported) = (0u64, 0u64, (0, 0));
     loop {
         tokio::select! {
             ev = events.next() => match ev {
@@ -123,30 +123,30 @@ async fn participate(
                 Some(_) => {}
                 None => return,
             },
-            _ = beat.tick(), if !idle => {
-                // A slow group slows the pace; it does not pile up messages here.
+            _ = send_timer.tick(), if !idle => {
+                // Under backpressure, skip the message instead of queueing it.
                 if ch.try_send(Message::multicast(format!("{} {sent}", m.name))).is_ok() {
                     sent += 1;
                 }
             }
-            _ = tell.tick() => if told != (sent, delivered) {
-                told = (sent, delivered);
+            _ = report_timer.tick() => if reported != (sent, delivered) {
+                reported = (sent, delivered);
                 if reports.send(Report::Traffic { sent, delivered }).await.is_err() {
                     return;
                 }
             },
-            order = orders.recv() => match order {
-                Some(Order::Block { peers }) => ch.admin().block(peers),
-                Some(Order::Leave) | None => return,
+            instruction = instructions.recv() => match instruction {
+                Some(Instruction::Block { peers }) => ch.admin().block(peers),
+                Some(Instruction::Leave) | None => return,
             },
         }
     }
 }
 
-/// Where the transport of this member receives.
+/// Returns the address on which this member's transport receives.
 async fn physical_address(ch: &Channel) -> Option<SocketAddr> {
-    let places = ch.inspect().await?.physical;
-    places.into_iter().find(|(m, _)| *m == ch.address()).map(|(_, at)| at)
+    let addresses = ch.inspect().await?.physical;
+    addresses.into_iter().find(|(m, _)| *m == ch.address()).map(|(_, at)| at)
 }
 
 fn seen(ch: &Channel, v: &View) -> SeenView {

@@ -1,5 +1,5 @@
-//! `up`: a cluster on this machine, for trying and for demonstrations. Over UDP and TCP every member
-//! is a process of its own, so that killing one is real; in-process members are tasks.
+//! `up`: runs a local cluster for experiments and demonstrations. With UDP and TCP, each member is
+//! a separate process, so killing one is a real crash. In-process members are tasks.
 
 pub(crate) mod control;
 pub(crate) mod host;
@@ -9,71 +9,71 @@ pub(crate) mod parent;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// What a member is told.
+/// An instruction from the parent to a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
-pub(crate) enum Order {
-    /// Exchange nothing with these addresses from now on.
+pub(crate) enum Instruction {
+    /// Block all traffic to and from these addresses.
     Block {
-        /// Transport addresses of the members behind the cut.
+        /// The transport addresses of the members in other partitions.
         peers: Vec<SocketAddr>,
     },
-    /// Leave the group and end.
+    /// Leave the group and exit.
     Leave,
 }
 
-/// What a member tells.
+/// A report from a member to the parent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "lowercase")]
 pub(crate) enum Report {
-    /// It joined.
+    /// The member joined.
     Joined {
-        /// Where it is.
+        /// The member's physical address.
         address: Option<SocketAddr>,
-        /// How long it took.
+        /// The duration of the join, in milliseconds.
         ms: u64,
     },
-    /// It could not join.
+    /// The member failed to join.
     Failed {
-        /// Why.
+        /// The error message.
         reason: String,
     },
-    /// It installed a view.
+    /// The member installed a view.
     View(SeenView),
-    /// How many messages it has multicast and delivered so far.
+    /// The member's cumulative message counts.
     Traffic {
-        /// Multicast.
+        /// Messages multicast.
         sent: u64,
-        /// Delivered, its own included.
+        /// Messages delivered, including the member's own.
         delivered: u64,
     },
-    /// It is about to exclude a member.
+    /// The member is about to exclude another member.
     Suspected {
-        /// Whom.
+        /// The suspected member.
         suspect: String,
-        /// Who accused that member first.
+        /// The member that first raised the suspicion.
         by: String,
-        /// Why.
+        /// The reason for the suspicion.
         reason: String,
     },
-    /// It left the group.
+    /// The member left the group.
     Left {
-        /// Whether the coordinator confirmed it.
+        /// Whether the coordinator confirmed the leave.
         clean: bool,
     },
-    /// It is gone.
+    /// The member's process or task has exited.
     Ended,
 }
 
-/// A view, with names.
+/// A view with its member names resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SeenView {
-    /// As it is printed.
+    /// The formatted view.
     pub(crate) text: String,
-    /// Its number.
+    /// The view number.
     pub(crate) id: u64,
     /// Member names in order.
     pub(crate) members: Vec<String>,
-    /// It is a merge view.
+    /// Whether this is a merge view.
     pub(crate) merge: bool,
 }

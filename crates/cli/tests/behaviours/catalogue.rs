@@ -1,44 +1,48 @@
-//! The classes, what a behaviour is, and those of membership.
+//! The catalogue's types, its classes, and the membership behaviours.
 
-use Shown::{By, InPart};
+use Coverage::{Full, Partial};
 
-/// What shows a behaviour.
+/// The test coverage of a behaviour.
 #[derive(Clone, Copy)]
-pub(crate) enum Shown {
-    /// These tests and scenarios.
-    By(&'static [&'static str]),
-    /// These, and what none of them does.
-    InPart(&'static [&'static str], &'static str),
-    /// Nothing, and why.
+pub(crate) enum Coverage {
+    /// Fully covered by these tests and scenarios.
+    Full(&'static [&'static str]),
+    /// Partly covered by these tests and scenarios. The text describes the gap.
+    Partial(&'static [&'static str], &'static str),
+    /// Not covered, for the given reason.
     Missing(&'static str),
 }
 
-impl Shown {
+impl Coverage {
     pub(crate) fn tests(&self) -> &'static [&'static str] {
         match self {
-            Shown::By(tests) | Shown::InPart(tests, _) => tests,
-            Shown::Missing(_) => &[],
+            Coverage::Full(tests) | Coverage::Partial(tests, _) => tests,
+            Coverage::Missing(_) => &[],
         }
     }
 }
 
-/// A row of the table.
+/// A behaviour and its test coverage.
 pub(crate) struct Behaviour {
     pub(crate) id: &'static str,
-    /// What is right.
-    pub(crate) asks: &'static str,
-    pub(crate) shown: Shown,
+    /// The required behaviour.
+    pub(crate) description: &'static str,
+    pub(crate) coverage: Coverage,
 }
 
-/// A behaviour.
-pub(crate) const fn row(id: &'static str, asks: &'static str, shown: Shown) -> Behaviour {
-    Behaviour { id, asks, shown }
+/// Creates a behaviour.
+pub(crate) const fn row(
+    id: &'static str,
+    description: &'static str,
+    coverage: Coverage,
+) -> Behaviour {
+    Behaviour { id, description, coverage }
 }
 
 /// A class of behaviours.
 pub(crate) struct Class {
     pub(crate) name: &'static str,
-    /// All ids there are; the numbers between them are not used.
+    /// All ids of the class. Gaps in the numbering are unused ids.
     pub(crate) ids: &'static [&'static str],
     pub(crate) behaviours: &'static [Behaviour],
 }
@@ -87,11 +91,7 @@ pub(crate) const CLASSES: [Class; 11] = [
         ids: &["B01", "B03", "B04", "B05"],
         behaviours: crate::merging::STABILITY,
     },
-    Class {
-        name: "Calls of methods",
-        ids: &["P02", "P03", "P04", "P05", "P06"],
-        behaviours: crate::rpc::CALLS,
-    },
+    Class { name: "RPC", ids: &["P02", "P03", "P04", "P05", "P06"], behaviours: crate::rpc::CALLS },
     Class {
         name: "Locks and counters",
         ids: &["L02", "L03", "L04"],
@@ -103,202 +103,216 @@ pub(crate) const CLASSES: [Class; 11] = [
 const MEMBERSHIP: &[Behaviour] = &[
     row(
         "M02",
-        "a coordinator that leaves does not depend on one multicast: members that missed its last view heal by suspicion",
-        By(&[
+        "a leaving coordinator does not depend on one multicast: members that miss its last view \
+         recover through suspicion",
+        Full(&[
             "m02_a_coordinator_leaves_and_its_last_view_is_lost",
-            "survivors_that_missed_the_last_view_of_a_leaver_heal_by_suspicion",
-            "a_coordinator_finishes_its_view_before_it_leaves",
+            "survivor_recovers_view_missed_after_leave",
+            "coordinator_finishes_view_before_leaving",
         ]),
     ),
     row(
         "M04",
-        "a leave that is not answered is asked for again, also of the next coordinator, and twice is harmless",
-        By(&[
-            "leaves_go_on_with_the_next_coordinator",
-            "any_number_of_first_members_can_leave_together",
-            "the_answer_to_a_leaver_needs_no_connection_and_comes_before_the_view",
-            "a_lost_answer_is_asked_for_again",
-            "asking_twice_is_harmless",
-            "a_leave_without_any_answer_ends_in_time",
-            "members_that_all_leave_at_once_know_that_they_are_out",
+        "an unacknowledged leave request is retried, also with the next coordinator, and \
+         duplicates are harmless",
+        Full(&[
+            "leaves_continue_with_next_coordinator",
+            "oldest_members_can_leave_concurrently",
+            "leave_response_is_unreliable_and_precedes_view",
+            "leave_is_retried_after_lost_response",
+            "duplicate_leave_requests_create_one_view",
+            "leave_times_out_without_response",
+            "simultaneous_leaves_of_whole_group_are_confirmed",
         ]),
     ),
     row(
         "M06",
-        "views and answers to joiners wait neither for applications nor for a destination that fails",
-        By(&[
+        "views and join responses wait neither for applications nor for a failing destination",
+        Full(&[
             "t11_membership_goes_on_while_no_application_consumes",
-            "messages_of_the_membership_pass_a_full_window_and_are_never_counted",
-            "a_dead_destination_does_not_stop_the_socket",
-            "a_frozen_peer_costs_a_bounded_queue_and_delays_nobody",
+            "gms_messages_bypass_the_window_and_need_no_consumption",
+            "dead_destination_does_not_block_socket",
+            "paused_peer_does_not_delay_other_peers",
         ]),
     ),
     row(
         "M07",
-        "the first view and the answer to the joiner may come in either order, late and twice",
-        By(&[
-            "view_and_join_answer_may_come_in_either_order_and_twice",
+        "the first view and the join response may arrive in either order, late or twice",
+        Full(&[
+            "view_and_join_response_may_reorder_and_repeat",
             "the_digest_is_set_once_and_before_the_view",
-            "a_coordinator_that_dies_between_view_and_join_answer_is_replaced_for_the_joiner",
+            "successor_responds_to_joiner_of_crashed_coordinator",
         ]),
     ),
     row(
         "M08",
-        "a joiner soon passes over a coordinator that does not answer and looks for another one",
-        By(&[
+        "a joining member quickly skips an unresponsive coordinator and looks for another",
+        Full(&[
             "m08_both_members_are_killed_and_restarted",
-            "a_silent_coordinator_is_asked_twice_and_then_passed_over",
-            "of_a_dead_and_a_live_coordinator_the_live_one_is_found",
+            "unresponsive_coordinator_is_tried_twice",
+            "joiner_finds_live_coordinator_beside_dead_one",
         ]),
     ),
     row(
         "M09",
-        "members that start at once end in one group without a merge, also when the lowest never acts",
-        By(&[
+        "members that start simultaneously form one group without a merge, even if the lowest one \
+         never acts",
+        Full(&[
             "m09_six_nodes_start_at_once",
-            "joiners_that_start_together_end_in_one_group_without_merging",
-            "a_joiner_that_never_acts_is_passed_over",
-            "a_cold_start_breaks_nothing",
+            "concurrent_joiners_form_one_group_without_merge",
+            "inactive_founder_is_skipped",
+            "swarm_passes_with_a_cold_start",
         ]),
     ),
     row(
         "M11",
-        "nobody answers for another identity, not even its successor at the same address",
-        By(&[
-            "nobody_answers_for_another_identity",
-            "a_successor_on_the_same_address_does_not_answer_for_the_dead",
-            "nobody_speaks_for_the_dead",
+        "no member responds for another identity, not even its successor at the same address",
+        Full(&[
+            "response_from_other_uuid_is_ignored",
+            "new_incarnation_does_not_clear_suspicion",
+            "dead_suspect_gets_no_extension",
         ]),
     ),
     row(
         "M12",
-        "each suspect has its own full time of verification",
-        By(&["each_suspect_has_its_own_full_time"]),
+        "each suspect gets the full verification timeout",
+        Full(&["each_suspect_has_its_own_timeout"]),
     ),
     row(
         "M13",
-        "nobody waits for the acknowledgement of a suspect, also of one that is suspected meanwhile",
-        By(&["nobody_waits_for_the_acknowledgement_of_a_suspect"]),
+        "no member waits for an acknowledgement from a suspect, even one that is suspected during \
+         the wait",
+        Full(&["view_ack_of_suspect_is_not_awaited"]),
     ),
     row(
         "M14",
-        "who leaves or closes an unused connection is no suspect; a crash is, and a leaver that stays too",
-        By(&[
+        "leaving or closing an idle connection causes no suspicion; crashing does, and so does \
+         staying in the view after a leave",
+        Full(&[
             "m14_a_leaver_is_no_suspect_and_a_killed_node_is",
-            "a_leave_is_no_suspicion",
-            "a_leaver_that_stays_in_the_view_is_suspected_after_a_while",
-            "a_connection_that_is_not_used_is_closed_and_made_again_when_it_is_needed",
-            "connections_of_a_leaver_end_with_a_goodbye",
+            "leave_causes_no_suspicion",
+            "leaver_still_in_view_is_suspected_after_grace",
+            "idle_connection_closes_and_reopens_on_demand",
+            "leaving_member_closes_connections_gracefully",
         ]),
     ),
     row(
         "M15",
-        "no request to the membership is forgotten, also none that comes while a view or a merge is under way",
-        By(&[
-            "a_request_that_comes_while_a_view_is_acknowledged_is_not_lost",
-            "joiners_that_come_while_a_view_is_acknowledged_go_into_the_next_one",
-            "a_leader_that_dies_in_the_middle_blocks_nobody",
+        "no membership request is lost, even one that arrives during a view change or merge",
+        Full(&[
+            "request_during_ack_round_is_not_lost",
+            "joiners_during_ack_round_share_next_view",
+            "merge_times_out_after_leader_crash",
         ]),
     ),
     row(
         "M16",
-        "of several suspicions at once one member makes one view, in whatever order they come",
-        By(&[
-            "suspicions_of_one_turn_make_one_view_and_one_coordinator",
+        "concurrent suspicions, in any order, lead to one view from one member",
+        Full(&[
+            "suspicions_in_one_turn_create_one_view",
             "the_second_member_reports_coordinator_and_others_together",
-            "a_member_behind_one_that_stays_does_not_act",
+            "only_first_survivor_acts_on_suspicion",
         ]),
     ),
     row(
         "M17",
-        "a difference between views is applied to its base only; whoever lacks it asks for the whole view",
-        By(&[
-            "a_difference_on_another_base_is_answered_by_asking_for_the_whole",
-            "a_difference_that_is_applied_to_the_wrong_view_is_noticed",
+        "a delta view is applied only to its base; a member without the base requests the full \
+         view",
+        Full(&[
+            "delta_with_wrong_base_triggers_view_request",
+            "delta_view_on_wrong_base_is_detected",
             "a_view_without_this_member_is_ignored",
             "a_view_that_was_missed_is_asked_for_when_somebody_shows_it",
         ]),
     ),
     row(
         "M18",
-        "a member that is frozen costs the others a bounded queue and no time, and is forgotten after its exclusion",
-        By(&[
+        "a paused member costs the others a bounded queue and no delay, and its state is released \
+         after its exclusion",
+        Full(&[
             "m18_a_frozen_member_is_excluded_and_forgotten",
-            "a_frozen_peer_costs_a_bounded_queue_and_delays_nobody",
-            "a_frozen_member_that_accepts_and_does_not_answer_is_no_suspicion_until_it_dies",
+            "paused_peer_does_not_delay_other_peers",
+            "paused_member_is_not_suspected_until_it_dies",
             "a_frozen_member_comes_back",
         ]),
     ),
     row(
         "M19",
-        "a view makes failure detection forget who left and begin anew with who came",
-        By(&[
-            "a_view_forgets_leavers_and_starts_newcomers_fresh",
-            "nothing_is_remembered_of_members_that_left",
+        "on a view change, failure detection forgets departed members and starts new members \
+         afresh",
+        Full(&[
+            "rejoined_member_gets_a_fresh_timeout",
+            "suspicions_of_departed_members_are_dropped",
         ]),
     ),
     row(
         "M20",
-        "only time that does not jump decides, and a member that was not run accuses nobody",
-        InPart(
+        "decisions use only monotonic time, and a member that was paused suspects no other member \
+         for it",
+        Partial(
             &[
-                "a_host_that_was_asleep_accuses_nobody_when_it_goes_on",
-                "a_member_that_slept_itself_accuses_nobody",
-                "time_in_which_nobody_looked_at_a_timer_does_not_count",
-                "a_clock_that_runs_fast_still_meets_its_deadlines",
+                "resumed_host_accuses_no_member",
+                "local_pause_causes_no_suspicion",
+                "stalled_time_is_excluded",
+                "fast_clock_causes_no_busy_loop",
             ],
-            "the protocols know no time of day, and their time begins at 0; no test begins elsewhere",
+            "the protocols have no wall clock and their time starts at 0; no test uses another \
+             origin",
         ),
     ),
     row(
         "M21",
-        "a crash is found while a path for sending is blocked",
-        By(&[
+        "a crash is detected while a send path is blocked",
+        Full(&[
             "m21_a_crash_is_found_while_another_member_reads_nothing",
-            "frames_of_control_traffic_leave_before_bulk",
+            "control_frames_are_sent_before_bulk_frames",
         ]),
     ),
     row(
         "M23",
-        "a starved member does not get others excluded: it judges after reading, and others are asked too",
-        By(&[
+        "a starved member does not get others excluded: it reads its input before it suspects, \
+         and other members verify the suspect too",
+        Full(&[
             "m23_a_starved_node_does_not_accuse_the_others",
-            "nothing_is_judged_while_received_input_waits",
-            "a_member_that_stood_still_while_it_waited_waits_on",
-            "a_suspect_that_answers_another_member_has_time_to_be_heard",
-            "a_member_that_stands_still_for_less_than_the_timeout_is_not_excluded",
+            "tick_is_deferred_while_input_is_queued",
+            "local_pause_does_not_expire_verification",
+            "indirect_response_extends_timeout",
+            "pause_shorter_than_the_timeout_causes_no_exclusion",
         ]),
     ),
     row(
         "M24",
-        "a port for failure detection that is filtered is told once, is no suspicion and holds up no view",
-        InPart(
-            &["a_port_that_does_not_answer_is_no_suspicion"],
-            "connections never hold up a protocol here, so no test measures views beside a filtered port",
+        "a filtered failure detection port is reported once, causes no suspicion and delays no \
+         view",
+        Partial(
+            &["filtered_port_causes_no_suspicion"],
+            "connections never block a protocol in rgroups, so no test measures view changes with \
+             a filtered port",
         ),
     ),
     row(
         "M26",
-        "all layers agree who comes next when members go",
-        InPart(
+        "all layers agree on the next coordinator when members depart",
+        Partial(
             &[
-                "only_who_would_be_coordinator_passes_a_suspicion_up",
-                "only_the_member_that_would_be_coordinator_reports",
-                "the_next_member_takes_over_from_a_dead_coordinator",
-                "churn_breaks_nothing",
+                "only_prospective_coordinator_passes_suspicion_up",
+                "only_prospective_coordinator_reports",
+                "next_member_succeeds_crashed_coordinator",
+                "swarm_passes_with_churn",
             ],
-            "the order is always that of the view; there is no membership policy to choose",
+            "succession always follows view order; the membership policy is not configurable",
         ),
     ),
     row(
         "M27",
-        "what was agreed on for one view is not applied in another, and joiners learn what holds",
-        By(&[
-            "votes_of_another_view_of_strangers_and_of_those_who_voted_are_ignored",
+        "a result computed for one view is not applied in another, and joining members learn the \
+         current result",
+        Full(&[
+            "stale_foreign_and_malformed_votes_are_ignored",
             "a_result_counts_only_from_the_coordinator_of_this_view",
-            "an_acknowledgement_of_an_earlier_view_does_not_count_for_the_present_one",
-            "a_decision_is_not_told_to_those_who_wait_for_the_view_of_another_part_of_the_group",
-            "a_leader_that_has_said_that_it_leaves_leads_no_later_view",
+            "ack_of_earlier_view_does_not_count_for_current",
+            "decision_is_not_sent_for_a_view_of_another_partition",
+            "resigned_leader_leads_no_later_view",
         ]),
     ),
 ];

@@ -1,86 +1,88 @@
 //! Merges, state transfer and stability.
 
-use crate::catalogue::Shown::{By, InPart};
+use crate::catalogue::Coverage::{Full, Partial};
 use crate::catalogue::{Behaviour, row};
 
 pub(crate) const MERGE: &[Behaviour] = &[
     row(
         "G01",
-        "a coordinator that is dead leads no merge, although some still have it in their view",
-        By(&[
-            "a_dead_coordinator_neither_speaks_nor_leads",
-            "a_member_in_two_views_that_is_silent_is_not_waited_for_long",
+        "a crashed coordinator leads no merge, even if it is still in some members' views",
+        Full(&[
+            "dead_coordinator_neither_represents_nor_leads",
+            "query_of_member_in_two_views_times_out",
         ]),
     ),
     row(
         "G03",
-        "a merged view is the union of the views that take part, its subgroups are those views, and one is enough",
-        By(&[
-            "disjoint_views_are_the_parts_themselves",
-            "a_merged_view_has_nobody_twice_and_the_highest_numbers",
-            "several_parts_merge_at_once",
-            "a_healed_split_makes_one_merged_view_and_no_more",
-            "any_sequence_of_splits_heals",
-            "lost_membership_messages_do_not_keep_members_apart",
-            "every_split_of_five_members_heals_with_one_primary_view_at_most",
+        "a merged view is the union of the participating views, which become its subgroups, and \
+         one merge suffices",
+        Full(&[
+            "disjoint_views_map_to_partitions",
+            "merge_deduplicates_members_and_keeps_highest_seqnos",
+            "several_partitions_merge",
+            "healed_partition_creates_one_merged_view",
+            "random_partitions_heal",
+            "partitions_merge_under_message_loss",
+            "every_partition_heals_with_at_most_one_primary",
         ]),
     ),
     row(
         "G04",
-        "a merge whose leader dies, is cancelled or meets another one leaves nobody waiting",
-        By(&[
-            "a_leader_that_dies_in_the_middle_blocks_nobody",
-            "members_that_do_not_answer_are_left_out",
-            "a_cancellation_counts_only_with_the_right_id_and_from_the_leader",
-            "a_second_merge_is_refused_while_one_is_going_on",
-            "crashes_during_splits_and_merges_leave_one_group_of_the_survivors",
+        "no member is left waiting if a merge loses its leader, is cancelled or collides with \
+         another",
+        Full(&[
+            "merge_times_out_after_leader_crash",
+            "merge_omits_unresponsive_members",
+            "cancellation_requires_merge_id_and_leader",
+            "concurrent_merge_is_rejected",
+            "survivors_converge_after_crashes_during_merges",
         ]),
     ),
     row(
         "G05",
-        "who leaves or is suspected during a merge is not in its view",
-        By(&[
-            "a_member_that_leaves_during_the_merge_is_not_merged_back",
-            "a_part_that_is_suspected_before_the_merge_ends_is_no_part_of_the_view",
-        ]),
+        "a member that leaves or is suspected during a merge is not in the merged view",
+        Full(&["leave_during_merge_is_forwarded", "subgroup_suspected_during_merge_is_left_out"]),
     ),
     row(
         "G06",
-        "a member that missed a view is sent it and makes no merge; a group at rest makes no views",
-        By(&[
-            "a_member_that_missed_a_view_is_sent_it_again_instead_of_a_merge",
-            "a_stable_group_makes_no_views",
-            "differences_that_are_gone_when_looked_into_are_no_split",
+        "a member that missed a view receives it again instead of merging; an idle group installs \
+         no views",
+        Full(&[
+            "missed_view_is_retransmitted_instead_of_merged",
+            "stable_group_creates_no_views",
+            "transient_view_difference_causes_no_merge",
         ]),
     ),
     row(
         "G08",
-        "views that overlap and old ones of the same coordinator heal too, and all understand each other after",
-        By(&[
-            "a_view_left_behind_keeps_only_those_who_still_have_it",
-            "a_member_of_two_views_is_where_it_announced_to_be",
-            "a_member_that_was_excluded_without_noticing_comes_back_by_a_merge",
+        "overlapping views and stale views of the same coordinator also merge, and all members \
+         communicate afterwards",
+        Full(&[
+            "outdated_view_keeps_only_its_holders",
+            "announcement_places_member_of_two_views",
+            "unaware_excluded_member_returns_by_merge",
             "an_excluded_member_sends_on_alone",
-            "halves_merge_and_understand_each_other_again",
+            "multicasts_resume_after_merge",
         ]),
     ),
     row(
         "G09",
-        "total order outlasts a merge",
-        By(&[
-            "a_sequencer_of_before_a_merge_orders_nothing_any_more",
-            "who_was_excluded_and_comes_back_to_the_same_sequencer_forwards_again",
-            "a_merge_is_told_and_orders_on_although_a_member_dies_while_it_waits",
+        "total order survives a merge",
+        Full(&[
+            "sequencer_replaced_by_merge_stops_ordering",
+            "reunited_member_forwards_again_to_same_sequencer",
+            "merge_and_ordering_survive_crash_during_pending_view",
         ]),
     ),
     row(
         "G10",
-        "applications hear of the parts that merged, and have a rule for what becomes of their data",
-        By(&[
-            "two_halves_merge_into_one_view_with_both_as_subgroups",
-            "a_minority_refuses_to_send_until_the_group_is_one_again",
-            "after_a_merge_all_have_the_copy_of_the_part_that_all_compute",
-            "after_a_merge_the_larger_part_goes_on_and_the_other_says_what_it_lost",
+        "applications are notified of the merged subgroups, and have a rule for reconciling their \
+         data",
+        Full(&[
+            "merged_view_lists_both_subgroups",
+            "minority_refuses_sends_until_the_merge",
+            "merge_keeps_replica_of_surviving_subgroup",
+            "merge_keeps_larger_partition_and_reports_lost_entries",
         ]),
     ),
 ];
@@ -88,77 +90,79 @@ pub(crate) const MERGE: &[Behaviour] = &[
 pub(crate) const STATE: &[Behaviour] = &[
     row(
         "X02",
-        "a state whose provider or reader dies or fails ends soon, another member gives it, and memory is bounded",
-        By(&[
-            "when_the_provider_dies_another_one_gives_its_state_from_the_beginning",
-            "when_the_provider_leaves_another_one_gives_its_state_from_the_beginning",
-            "without_another_provider_the_error_says_how_much_had_come",
-            "several_read_at_once_and_one_of_them_dies",
-            "a_reader_that_stops_ends_its_call_and_frees_the_provider",
-            "a_provider_that_refuses_or_says_nothing_gives_way_to_the_next",
-            "a_writer_that_is_dropped_says_so_and_the_next_member_is_asked",
-            "views_go_on_and_the_asking_member_may_die",
-            "a_state_in_parts_needs_little_memory",
+        "a state transfer ends promptly if the provider or requester crashes or fails; another \
+         provider takes over, and memory is bounded",
+        Full(&[
+            "stream_restarts_when_provider_crashes",
+            "stream_restarts_when_provider_leaves",
+            "error_reports_bytes_received_from_lost_provider",
+            "concurrent_transfers_survive_requester_crash",
+            "stalled_requester_times_out_and_frees_provider",
+            "refusing_or_silent_provider_is_skipped",
+            "dropped_state_writer_aborts_the_transfer",
+            "fetch_tolerates_view_changes_and_requester_crash",
+            "chunked_state_needs_little_memory",
         ]),
     ),
     row(
         "X03",
-        "a state and what is delivered after it make one cut: nothing is missing, nothing comes twice",
-        By(&[
-            "a_joiner_knows_every_message_once_while_everybody_sends",
-            "the_cut_is_exact_when_packets_are_lost",
-            "the_cut_is_exact_when_packets_are_lost_and_reordered",
-            "a_joiner_of_the_counter_misses_no_increment",
+        "a state and the messages delivered after it form one cut, with no gap and no duplicate",
+        Full(&[
+            "joiner_has_each_message_once_under_load",
+            "cut_is_exact_under_loss",
+            "cut_is_exact_under_loss_and_reordering",
+            "state_transfer_example_misses_no_increment",
         ]),
     ),
     row(
         "X04",
-        "a provider that does not know the joiner yet gives it the state all the same",
-        By(&["a_joiner_that_the_provider_does_not_know_yet_is_given_the_state"]),
+        "a provider serves a joining member that is not yet in its view",
+        Full(&["provider_serves_joiner_missing_from_its_view"]),
     ),
 ];
 
 pub(crate) const STABILITY: &[Behaviour] = &[
     row(
         "B01",
-        "while messages of stability are lost memory stays bounded, and falls afterwards",
-        By(&[
+        "memory stays bounded while stability messages are lost, and falls afterwards",
+        Full(&[
             "b01_stability_messages_are_lost",
             "while_stability_is_lost_memory_stays_below_its_ceiling",
-            "with_every_result_lost_memory_stays_bounded_and_then_falls",
-            "when_stability_is_back_everything_is_delivered_and_nothing_is_held",
+            "memory_stays_bounded_while_results_are_lost",
+            "restored_stability_delivers_and_purges_everything",
         ]),
     ),
     row(
         "B03",
-        "who sends without its own copies counts them for stability all the same",
-        By(&[
+        "messages sent without loopback still count towards stability",
+        Full(&[
             "a_sender_without_loopback_counts_its_own_bytes",
-            "who_sends_without_loopback_counts_its_own_bytes",
+            "sends_without_loopback_count_towards_max_bytes",
         ]),
     ),
     row(
         "B04",
-        "of members that come and go nothing is left",
-        InPart(
+        "short-lived members leave no state behind",
+        Partial(
             &[
                 "b04_many_short_lived_members",
-                "everything_kept_per_peer_is_gone_when_the_peers_are",
-                "nothing_is_remembered_of_members_that_left",
-                "unfinished_messages_go_with_their_sender",
-                "churn_breaks_nothing",
+                "per_peer_state_is_released_after_peers_leave",
+                "suspicions_of_departed_members_are_dropped",
+                "incomplete_messages_are_dropped_when_sender_leaves",
+                "swarm_passes_with_churn",
             ],
-            "a handful of short-lived members in each run, not ten thousand in one",
+            "each run has a few short-lived members; none has ten thousand",
         ),
     ),
     row(
         "B05",
-        "what one survivor of a sender has the others get, or nobody delivers it",
-        By(&[
+        "a crashed sender's message that one survivor has is delivered by all survivors or by \
+         none",
+        Full(&[
             "s0_21_the_tail_of_a_dead_sender",
-            "survivors_of_a_killed_sender_agree_and_know_it",
-            "survivors_agree_when_holders_and_deciders_die_as_well",
-            "whatever_arrives_first_and_whatever_two_packets_are_lost_all_survivors_agree_and_know_it",
+            "survivors_agree_on_tail_of_crashed_sender",
+            "survivors_agree_when_holders_and_deciders_crash",
+            "survivors_agree_despite_any_two_losses",
         ]),
     ),
 ];

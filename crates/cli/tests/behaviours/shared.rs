@@ -1,38 +1,41 @@
-//! What members share: locks, counters, and one order.
+//! Locks, counters and total order.
 
-use crate::catalogue::Shown::By;
+use crate::catalogue::Coverage::Full;
 use crate::catalogue::{Behaviour, row};
 
 pub(crate) const LOCKS: &[Behaviour] = &[
     row(
         "L02",
-        "one owner at a time; a wait that is given up leaves no lock behind, also when the keeper changes",
-        By(&[
-            "a_wait_ends_at_its_deadline_and_is_granted_to_nobody_later",
-            "who_gives_up_waiting_is_passed_over",
-            "what_a_keeper_of_another_view_granted_is_not_had",
-            "short_waits_on_slow_links_leave_no_lock_behind_while_keepers_die",
+        "a lock has one holder at a time; a cancelled wait leaves no lock behind, even if the \
+         lock server changes",
+        Full(&[
+            "timed_out_acquire_is_not_granted_later",
+            "cancelled_waiter_is_skipped",
+            "grant_from_another_view_is_ignored",
+            "lock_timeouts_leak_no_lock_across_coordinator_crashes",
         ]),
     ),
     row(
         "L03",
-        "the lock of an owner that is gone goes to the next; one that comes back knows that it has lost it",
-        By(&[
-            "the_next_one_gets_what_a_dead_holder_had",
-            "in_a_merge_the_larger_part_keeps_what_it_has_and_the_other_is_told",
-            "a_holder_that_stood_still_learns_of_its_loss_before_it_says_that_it_has_it",
-            "a_command_whose_lock_is_lost_is_stopped_with_all_that_it_has_started",
+        "the lock of a departed holder passes to the next waiter; a holder that returns learns \
+         that it lost the lock",
+        Full(&[
+            "lock_of_crashed_holder_passes_to_next_waiter",
+            "smaller_partition_loses_its_locks_in_a_merge",
+            "paused_holder_loses_lock_before_claiming_it",
+            "lost_lock_kills_the_process_group",
         ]),
     ),
     row(
         "L04",
-        "what was answered counts once, whatever becomes of the coordinator; a merge picks one part",
-        By(&[
-            "every_increment_counts_once_while_coordinators_die",
-            "what_was_carried_out_and_not_answered_is_not_carried_out_again",
-            "of_two_parts_the_counter_that_was_changed_more_often_is_kept",
-            "copies_are_equal_and_all_changes_are_done_when_the_sequencer_dies",
-            "the_copy_of_the_primary_part_goes_on_though_the_other_one_is_larger",
+        "an acknowledged operation counts once, even if the coordinator fails; a merge keeps the \
+         value of one partition",
+        Full(&[
+            "increments_apply_once_across_coordinator_crashes",
+            "executed_request_is_not_repeated_after_failover",
+            "merge_keeps_the_counter_with_the_higher_version",
+            "replicas_agree_and_changes_succeed_after_sequencer_crash",
+            "merge_prefers_primary_replica_over_larger_subgroup",
         ]),
     ),
 ];
@@ -40,21 +43,23 @@ pub(crate) const LOCKS: &[Behaviour] = &[
 pub(crate) const ORDERING: &[Behaviour] = &[
     row(
         "O01",
-        "one order, that of each sender in it, each message once, wherever the sequencer fails",
-        By(&[
-            "wherever_in_a_burst_the_sequencer_goes_all_deliver_all_of_it_in_one_order",
-            "a_sequencer_that_changes_many_times_loses_and_repeats_nothing",
+        "all members deliver each message once in one order that preserves sender order, whenever \
+         the sequencer fails",
+        Full(&[
+            "total_order_survives_sequencer_loss_during_burst",
+            "repeated_sequencer_changes_deliver_exactly_once",
         ]),
     ),
     row(
         "O02",
-        "messages come between the views that have their sender; with view synchrony the same everywhere",
-        By(&[
-            "all_deliver_a_message_in_the_same_view_when_a_member_joins_under_load",
-            "all_deliver_a_message_in_the_same_view_when_the_coordinator_leaves_under_load",
-            "what_waits_for_a_view_goes_up_after_the_view",
-            "in_total_order_who_skips_the_view_of_a_joiner_delivers_what_that_sent",
-            "seeds_in_which_views_wait_long_and_joiners_get_parts_are_sound",
+        "messages are delivered in views that contain their sender; with view synchrony, in the \
+         same view at all members",
+        Full(&[
+            "join_under_load_is_view_synchronous",
+            "coordinator_leave_under_load_is_view_synchronous",
+            "held_message_is_delivered_after_the_view",
+            "member_skipping_join_view_delivers_ordered_messages",
+            "seeds_with_long_pending_views_and_partial_messages_pass",
         ]),
     ),
 ];

@@ -1,12 +1,12 @@
-//! Which tests and scenarios there are, found in the sources.
+//! Finds the existing tests and scenarios by scanning the source tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// How many lines above a test its attribute is at most.
+/// Maximum number of lines between a test attribute and its function.
 const ATTRIBUTES: usize = 4;
 
-/// Tests and scenarios by name, with the crates that they are in.
+/// Tests and scenarios by name, with the crates that contain them.
 pub(crate) struct Sources(BTreeMap<String, BTreeSet<&'static str>>);
 
 impl Sources {
@@ -19,14 +19,14 @@ impl Sources {
         found
     }
 
-    /// In which crates there is a test of this name, or that it is a scenario.
-    pub(crate) fn places(&self, name: &str) -> Option<Vec<&'static str>> {
-        self.0.get(name).map(|places| places.iter().copied().collect())
+    /// Returns the crates that have a test of this name, or `scenario` for a scenario.
+    pub(crate) fn locations(&self, name: &str) -> Option<Vec<&'static str>> {
+        self.0.get(name).map(|locations| locations.iter().copied().collect())
     }
 
     fn search(&mut self, folder: &Path, place: &'static str) {
-        for entry in std::fs::read_dir(folder).expect("the sources are there") {
-            let path = entry.expect("the sources are there").path();
+        for entry in std::fs::read_dir(folder).expect("the source tree is readable") {
+            let path = entry.expect("the source tree is readable").path();
             if path.is_dir() {
                 self.search(&path, place);
                 continue;
@@ -53,8 +53,7 @@ impl Sources {
     }
 }
 
-/// The functions of a file that are run as tests: by their attribute, or because a list of a macro
-/// names them.
+/// Returns the test functions of a file: those with a test attribute, and those listed in a macro.
 fn tests(text: &str) -> Vec<&str> {
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     let name = |line: &'_ str| -> Option<usize> { line.find("fn ").map(|at| at + 3) };
@@ -77,7 +76,7 @@ fn tests(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn tests_are_told_from_other_functions() {
+fn tests_are_distinguished_from_other_functions() {
     let text = "list![\n    a => \"S0\";\n    b,\n];\nfn a() {}\nfn b() {}\nfn c() {}\n\n#[test]\n\
                 fn d() {}\nfn e() {}\n";
     assert_eq!(tests(text), ["a", "b", "d"]);

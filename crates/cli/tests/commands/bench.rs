@@ -1,16 +1,16 @@
-//! `bench`: members and bare sockets in processes of their own, and results side by side.
+//! `bench`: benchmarks of members and bare sockets in separate processes, and result comparison.
 
 use crate::common;
 
-use common::{Ended, PATIENCE, Proc, run};
+use common::{Ended, Proc, TIMEOUT, run};
 use serde_json::{Value, json};
 
 fn bench(args: &[&str]) -> Ended {
-    Proc::start(&[&["--json", "bench"], args].concat()).end(PATIENCE * 2)
+    Proc::start(&[&["--json", "bench"], args].concat()).end(TIMEOUT * 2)
 }
 
-/// Three members with two senders, beside bare sockets.
-fn everybody_receives_everything(transport: &str) {
+/// Runs three members with two senders, and bare sockets as the baseline.
+fn mcast_delivers_all_messages(transport: &str) {
     let load = ["mcast", "--transport", transport, "--nodes", "3", "--senders", "2"];
     let amount = ["--size", "100", "--count", "500", "--rounds", "2", "--warm-up", "0", "--floor"];
     let ended = bench(&[&load[..], &amount].concat());
@@ -27,18 +27,18 @@ fn everybody_receives_everything(transport: &str) {
 }
 
 #[test]
-fn everybody_receives_everything_over_udp() {
-    everybody_receives_everything("udp");
+fn mcast_delivers_all_messages_over_udp() {
+    mcast_delivers_all_messages("udp");
 }
 
 #[test]
-fn everybody_receives_everything_over_tcp() {
-    everybody_receives_everything("tcp");
+fn mcast_delivers_all_messages_over_tcp() {
+    mcast_delivers_all_messages("tcp");
 }
 
-/// The command fails if two members received them in different orders.
+/// The command fails if two members deliver in different orders.
 #[test]
-fn all_messages_come_in_one_order_where_that_is_asked_for() {
+fn mcast_supports_total_and_uniform_order() {
     for (transport, order) in [("udp", "total"), ("tcp", "total"), ("udp", "uniform")] {
         let load = ["mcast", "--order", order, "--transport", transport, "--nodes", "3"];
         let amount = ["--size", "100", "--count", "500", "--rounds", "1", "--warm-up", "0"];
@@ -63,7 +63,7 @@ fn bare_sockets_can_be_measured_alone() {
 }
 
 #[test]
-fn loss_and_a_slow_receiver_are_survived() {
+fn mcast_survives_loss_and_a_slow_receiver() {
     for transport in ["udp", "tcp"] {
         let few = ["mcast", "--transport", transport, "--nodes", "3", "--size", "100"];
         let hard = ["--count", "500", "--rounds", "1", "--loss", "0.05", "--slow", "1ms"];
@@ -76,7 +76,7 @@ fn loss_and_a_slow_receiver_are_survived() {
 }
 
 #[test]
-fn a_table_has_a_line_for_each_load_and_says_what_failed() {
+fn table_runs_the_selected_workload() {
     let one = ["table", "--only", "one sends 1 KB, udp", "--time", "100ms", "--rounds", "1"];
     let ended = bench(&one);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
@@ -86,7 +86,7 @@ fn a_table_has_a_line_for_each_load_and_says_what_failed() {
 }
 
 #[test]
-fn members_of_jgroups_have_the_same_load() {
+fn jgroups_members_run_the_same_workload() {
     let few = ["mcast", "--nodes", "2", "--size", "100", "--count", "500", "--peer", "java"];
     let Ok(_) = std::env::var("RGROUPS_JGROUPS_CP") else {
         println!("skipped: RGROUPS_JGROUPS_CP is not set");
@@ -110,7 +110,7 @@ fn median(ended: &Ended, of: &str) -> f64 {
 }
 
 #[test]
-fn every_call_is_answered() {
+fn rtt_and_rsvp_measure_latency() {
     for transport in ["udp", "tcp"] {
         let few = ["--transport", transport, "--nodes", "3", "--count", "50", "--rounds", "1"];
         let few = [&few[..], &["--warm-up", "5"]].concat();
@@ -123,25 +123,25 @@ fn every_call_is_answered() {
 }
 
 #[test]
-fn calls_of_members_on_one_thread_are_compared_with_those_of_bare_sockets() {
+fn pumped_latency_is_compared_with_bare_sockets() {
     for (load, transport) in [("rtt", "udp"), ("rsvp", "tcp")] {
         let few = ["--nodes", "3", "--count", "50", "--rounds", "1", "--warm-up", "0"];
         let ended =
             bench(&[&[load, "--transport", transport, "--pumped", "--floor"][..], &few].concat());
-        let ours = median(&ended, "latency_p50_us");
+        let measured = median(&ended, "latency_p50_us");
         let result = ended.objects().pop().expect("a result");
-        let of = |who: &str| result[who]["latency_p50_us"].as_f64().expect("a number");
-        assert!((of("ratio_to_floor") - ours / of("floor")).abs() < 1e-6, "{result}");
+        let of = |key: &str| result[key]["latency_p50_us"].as_f64().expect("a number");
+        assert!((of("ratio_to_floor") - measured / of("floor")).abs() < 1e-6, "{result}");
     }
 }
 
 #[test]
-fn members_in_one_process_form_a_group_and_rest() {
+fn idle_benchmark_forms_a_group() {
     assert!(median(&bench(&["idle", "--nodes", "8", "--time", "100ms"]), "formed_ms") > 0.0);
 }
 
 #[test]
-fn members_call_each_other_for_a_time() {
+fn rpc_benchmark_runs_for_the_given_time() {
     for transport in ["udp", "tcp"] {
         let few = ["--transport", transport, "--nodes", "3", "--callers", "5", "--size", "100"];
         let short = ["--time", "300ms", "--warm-up", "100ms", "--rounds", "2"];
@@ -154,7 +154,7 @@ fn members_call_each_other_for_a_time() {
             let took = round["wall_s"].as_f64().expect("a number");
             assert!((0.3..20.0).contains(&took), "{round}");
         }
-        // One member calls, all of it to all others.
+        // A single client, whose RPCs are all writes to all other members.
         let one = ["--clients", "1", "--callers", "1", "--reads", "0", "--copies", "2"];
         let ended = bench(&[&["rpc", "--nodes", "3"][..], &one, &short].concat());
         assert!(median(&ended, "write_p50_us") > 0.0);
@@ -163,7 +163,7 @@ fn members_call_each_other_for_a_time() {
 }
 
 #[test]
-fn members_go_and_come_and_all_see_it() {
+fn crash_and_join_latency_is_measured() {
     for transport in ["udp", "tcp"] {
         let few = ["--transport", transport, "--nodes", "3", "--rounds", "2"];
         let crash = bench(&[&["crash", "--oldest"][..], &few].concat());
@@ -174,7 +174,7 @@ fn members_go_and_come_and_all_see_it() {
 }
 
 #[test]
-fn members_that_install_views_together_go_and_come_as_well() {
+fn crash_and_join_are_measured_with_view_synchrony() {
     let few = ["--nodes", "3", "--rounds", "2", "-D", "GMS.view_synchrony=true"];
     let crash = bench(&[&["crash", "--oldest"][..], &few].concat());
     assert!(median(&crash, "last_ms") >= median(&crash, "first_ms"));
@@ -183,7 +183,7 @@ fn members_that_install_views_together_go_and_come_as_well() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_refused() {
+fn invalid_benchmark_options_are_rejected() {
     for wrong in [
         &["mcast", "--nodes", "3", "--senders", "4"][..],
         &["mcast", "--transport", "inproc"],
@@ -203,13 +203,13 @@ fn what_cannot_be_measured_is_refused() {
 }
 
 #[test]
-fn a_slower_result_is_found() {
+fn compare_detects_a_regression() {
     let folder = std::env::temp_dir().join(format!("rgroups-{}-compare", std::process::id()));
     std::fs::create_dir_all(&folder).expect("created");
     let write = |name: &str, v: Value| {
         let path = folder.join(name);
         std::fs::write(&path, v.to_string()).expect("written");
-        path.to_str().expect("text").to_owned()
+        path.to_str().expect("a string").to_owned()
     };
     let result = |rate: u64, size: u64| json!({"schema": 1, "bench": "mcast", "size": size, "median": {"msgs_per_s": rate}});
     let (fast, slow) = (write("fast", result(1000, 64)), write("slow", result(900, 64)));

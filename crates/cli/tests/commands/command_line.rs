@@ -1,8 +1,8 @@
-//! Arguments, exit codes and the form of what is printed.
+//! Arguments, exit codes and output format.
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc, run};
+use common::{Net, Proc, TIMEOUT, run};
 
 #[test]
 fn wrong_usage_exits_with_2() {
@@ -17,7 +17,7 @@ fn wrong_usage_exits_with_2() {
 }
 
 #[test]
-fn a_wrong_setting_exits_with_3_and_names_the_nearest_attribute() {
+fn unknown_attribute_exits_with_3_and_suggests_a_name() {
     let ended = run(&["--json", "chat", "demo", "-D", "UDP.mcast_prot=1"]);
     assert_eq!(ended.code, Some(3));
     assert!(ended.stderr.contains("did you mean \"mcast_port\"?"), "{}", ended.stderr);
@@ -27,21 +27,21 @@ fn a_wrong_setting_exits_with_3_and_names_the_nearest_attribute() {
 }
 
 #[test]
-fn a_stack_file_with_mistakes_exits_with_3_and_tells_all_of_them() {
+fn invalid_stack_file_exits_with_3_and_lists_all_errors() {
     let file = std::env::temp_dir().join(format!("rgroups-stack-{}.xml", std::process::id()));
     std::fs::write(&file, "<config><UDP mcast_prot=\"1\"/><PNIG/></config>").expect("writable");
     let file = file.to_str().expect("UTF-8");
     for args in [&["config", "check", file][..], &["chat", "demo", "--props", file]] {
         let ended = run(args);
-        let told = ended.stdout.concat() + &ended.stderr;
-        assert_eq!(ended.code, Some(3), "{args:?}: {told}");
-        assert!(told.contains("did you mean \"mcast_port\"?"), "{told}");
-        assert!(told.contains("did you mean PING?"), "{told}");
+        let output = ended.stdout.concat() + &ended.stderr;
+        assert_eq!(ended.code, Some(3), "{args:?}: {output}");
+        assert!(output.contains("did you mean \"mcast_port\"?"), "{output}");
+        assert!(output.contains("did you mean PING?"), "{output}");
     }
     let ended = run(&["--json", "config", "check", file]);
-    let told = &ended.objects()[0];
-    assert_eq!((ended.code, told["errors"].as_u64()), (Some(3), Some(2)), "{told}");
-    assert_eq!(told["findings"][0]["line"].as_u64(), Some(1), "{told}");
+    let output = &ended.objects()[0];
+    assert_eq!((ended.code, output["errors"].as_u64()), (Some(3), Some(2)), "{output}");
+    assert_eq!(output["findings"][0]["line"].as_u64(), Some(1), "{output}");
     std::fs::remove_file(file).expect("removable");
 }
 
@@ -61,7 +61,7 @@ fn presets_are_checked_shown_converted_and_compared() {
 }
 
 #[test]
-fn what_cannot_be_done_exits_with_1_and_hints_at_what_to_do() {
+fn failed_operation_exits_with_1_and_gives_a_hint() {
     let ended = run(&["up-ctl", "--control", "nobody-has-this-name", "status"]);
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains("rgroups up"), "{}", ended.stderr);
@@ -69,18 +69,18 @@ fn what_cannot_be_done_exits_with_1_and_hints_at_what_to_do() {
 }
 
 #[test]
-fn an_address_that_is_not_ours_exits_with_4() {
+fn non_local_bind_address_exits_with_4() {
     let args = ["view", "demo", "-DUDP.bind_addr=203.0.113.7", "--timeout", "2s"];
     let ended = run(&args);
     assert_eq!(ended.code, Some(4), "{}", ended.stderr);
 }
 
 #[test]
-fn nothing_is_coloured_under_no_color_or_into_a_pipe() {
+fn output_is_plain_with_no_color_or_a_pipe() {
     for env in [&[("NO_COLOR", "1")][..], &[]] {
         for args in [&["--help"][..], &["chat", "demo", "-D", "UDP.x=1"], &["up-ctl", "partition"]]
         {
-            let ended = Proc::start_in(args, env).end(PATIENCE);
+            let ended = Proc::start_in(args, env).end(TIMEOUT);
             let all = ended.stdout.concat() + &ended.stderr;
             assert!(!all.contains('\x1b'), "{args:?} {env:?}: {all}");
         }
@@ -92,7 +92,7 @@ fn json_output_is_one_object_a_line_with_a_schema() {
     let version = run(&["--json", "version"]);
     assert_eq!(version.code, Some(0));
     assert_eq!(version.objects()[0]["jgroups_wire"], "5.5.6");
-    let view = Net::udp().start("view", "A", &[]).end(PATIENCE);
+    let view = Net::udp().start("view", "A", &[]).end(TIMEOUT);
     assert_eq!(view.code, Some(0), "{}", view.stderr);
     let objects = view.objects();
     assert!(objects.iter().all(|o| o["schema"] == 1 && o["ts"].is_string()), "{objects:?}");
@@ -100,7 +100,7 @@ fn json_output_is_one_object_a_line_with_a_schema() {
 }
 
 #[test]
-fn completions_know_every_command_of_every_shell() {
+fn completions_list_commands_for_every_shell() {
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
         let script = run(&["completions", shell]);
         assert_eq!(script.code, Some(0), "{shell}");
@@ -113,15 +113,15 @@ fn completions_know_every_command_of_every_shell() {
 }
 
 #[test]
-fn there_is_a_manual_page_for_each_command() {
+fn each_command_has_a_manual_page() {
     let dir = std::env::temp_dir().join(format!("rgroups-man-{}", std::process::id()));
-    let ended = run(&["man", dir.to_str().expect("text")]);
+    let ended = run(&["man", dir.to_str().expect("a string")]);
     let page = |name: &str| std::fs::read_to_string(dir.join(name)).expect(name);
     assert!(page("rgroups-decode.1").contains("tcpdump"), "the example");
     assert!(page("rgroups-up-ctl-partition.1").contains("partition"));
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let page = dir.join("rgroups.1").join("below a file");
-    assert_eq!(run(&["man", page.to_str().expect("text")]).code, Some(1));
+    assert_eq!(run(&["man", page.to_str().expect("a string")]).code, Some(1));
     std::fs::remove_dir_all(&dir).expect("removed");
 }
 
@@ -129,11 +129,11 @@ fn there_is_a_manual_page_for_each_command() {
 fn text_of_peers_is_escaped_on_a_terminal() {
     let net = Net::udp();
     let mut json = net.start("chat", "B", &[]);
-    json.view(PATIENCE, &["B"]);
+    json.view(TIMEOUT, &["B"]);
     let mut evil = net.start("chat", "evil\x1b[2J", &[]);
-    evil.find(PATIENCE, |v| v["type"] == "view");
+    evil.find(TIMEOUT, |v| v["type"] == "view");
     evil.write("\x1b[2Jgone");
-    let (_, got) = json.find(PATIENCE, |v| v["type"] == "message");
-    assert_eq!(got["text"], "\x1b[2Jgone", "a program gets what was sent");
+    let (_, got) = json.find(TIMEOUT, |v| v["type"] == "message");
+    assert_eq!(got["text"], "\x1b[2Jgone", "JSON output preserves the text");
     assert_eq!(got["from"], "evil\\u{1b}[2J");
 }

@@ -1,8 +1,8 @@
-//! `counter`: what one process leaves the next one finds, as long as a member has it.
+//! `counter`: a value persists across processes while at least one member holds it.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::{Ended, Net, Proc, TIMEOUT};
 
 fn start(net: &Net, name: &str, more: &[&str]) -> Proc {
     let mut args = vec!["--json", "counter", "tickets"];
@@ -15,17 +15,17 @@ fn start(net: &Net, name: &str, more: &[&str]) -> Proc {
 fn counter(net: &Net, more: &[&str]) -> Ended {
     let mut all = more.to_vec();
     all.extend(["--members", "2"]);
-    start(net, "B", &all).end(PATIENCE * 2)
+    start(net, "B", &all).end(TIMEOUT * 2)
 }
 
-/// What it printed.
+/// Returns the value that the command printed.
 fn value(ended: &Ended) -> i64 {
     ended.objects()[0]["value"].as_i64().unwrap_or_else(|| panic!("{ended:?}"))
 }
 
 fn shared(net: &Net) {
-    let mut keeper = start(net, "A", &["watch", "--every", "100ms"]);
-    keeper.find(PATIENCE, |v| v["type"] == "counter" && v["value"] == 0);
+    let mut watcher = start(net, "A", &["watch", "--every", "100ms"]);
+    watcher.find(TIMEOUT, |v| v["type"] == "counter" && v["value"] == 0);
 
     for (words, after, code) in [
         (&["add", "5"][..], 5, 0),
@@ -39,26 +39,26 @@ fn shared(net: &Net) {
         let ended = counter(net, words);
         assert_eq!((value(&ended), ended.code), (after, Some(code)), "{words:?}: {ended:?}");
     }
-    keeper.find(PATIENCE, |v| v["type"] == "counter" && v["value"] == 100);
+    watcher.find(TIMEOUT, |v| v["type"] == "counter" && v["value"] == 100);
 }
 
 #[test]
-fn what_one_process_leaves_the_next_one_finds_over_udp() {
+fn counter_persists_across_processes_over_udp() {
     shared(&Net::udp());
 }
 
 #[test]
-fn what_one_process_leaves_the_next_one_finds_over_tcp() {
+fn counter_persists_across_processes_over_tcp() {
     shared(&Net::tcp());
 }
 
 #[test]
-fn a_coordinator_without_counter_costs_the_deadline_and_is_named() {
+fn coordinator_without_counter_causes_a_timeout() {
     let net = Net::udp();
     let mut args = vec!["--json", "view", "shared", "--follow", "-n", "A"];
     args.extend(net.options());
     let mut other = Proc::start(&args);
-    other.view(PATIENCE, &["A"]);
+    other.view(TIMEOUT, &["A"]);
     let ended = counter(&net, &["add", "1", "--within", "1s"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let error = &ended.objects()[0]["error"];
@@ -67,9 +67,9 @@ fn a_coordinator_without_counter_costs_the_deadline_and_is_named() {
 }
 
 #[test]
-fn what_makes_no_sense_is_wrong_usage() {
+fn invalid_counter_arguments_exit_with_2() {
     for words in [&["add", "five"][..], &["cas", "1"], &["get", "1"], &["double"]] {
-        let ended = start(&Net::udp(), "B", words).end(PATIENCE);
+        let ended = start(&Net::udp(), "B", words).end(TIMEOUT);
         assert_eq!(ended.code, Some(2), "{words:?}: {ended:?}");
     }
 }

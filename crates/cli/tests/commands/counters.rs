@@ -1,19 +1,19 @@
-//! Every counter and gauge is in the table of docs/reference/metrics.md, and can be read by its name there,
-//! from a program and from the command line.
+//! Checks that docs/reference/metrics.md lists every counter and gauge, and that each can be read
+//! under the listed name through the API and through `probe`.
 
-#[allow(dead_code, reason = "the texts of the requirements are for their own test")]
+#[allow(dead_code, reason = "only the `requirements` test uses the whole catalogue")]
 #[path = "../requirements/catalogue.rs"]
 mod catalogue;
 use crate::common;
 
-use common::{PATIENCE, Proc, run};
+use common::{Proc, TIMEOUT, run};
 use rgroups::{Channel, Config, Events, Inspection, Message, block_on};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
 
-/// Two stacks that together have every layer.
+/// Two stacks that together contain every layer.
 const STACKS: [&str; 2] = [
     "<UDP bind_addr='127.0.0.1' ip_ttl='0' mcast_port='@PORT'/><PING/><MERGE3/><FD_SOCK2/><FD_ALL3/>\
      <VERIFY_SUSPECT2/><DISCARD/><DELAY/><DROP/><SHUFFLE up='false'/>\
@@ -25,12 +25,12 @@ const STACKS: [&str; 2] = [
      <pbcast.STATE/>",
 ];
 
-/// Layers that count what their siblings count.
+/// Layers with the same metrics as a sibling in `STACKS`.
 const ALIKE: &[&str] =
     &["SHARED_LOOPBACK", "SHARED_LOOPBACK_PING", "MPING", "VERIFY_SUSPECT", "STATE_SOCK"];
 
-/// What requirements without a counter, gauge or statistic speak of instead: the form of a message,
-/// a setting, or a result of a call.
+/// Requirements without a metric. They concern a message format, a setting or the result of an
+/// operation.
 const WITHOUT: &[&str] = &[
     "S0-7", "S0-9", "S0-10", "S0-14", "S0-15", "S0-18", "S0-19", "S0-26", "S1-4", "S1-5", "S1-7",
     "S1-13", "S1-14", "S1-15", "S2-2", "S2-4", "S2-5", "S2-6", "S2-7", "S2-14", "S2-15", "S2-16",
@@ -39,14 +39,14 @@ const WITHOUT: &[&str] = &[
 
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
-/// A row: layers (or an operation), name, requirements.
+/// A table row: the layers (or the probe operation), the metric name and the requirements.
 struct Row {
     layers: Vec<&'static str>,
     name: &'static str,
     requirements: Vec<&'static str>,
 }
 
-/// The rows of the tables whose first column has this heading.
+/// Returns the rows of all tables whose first column has this heading.
 fn rows(heading: &str) -> Vec<Row> {
     let list = |cell: &'static str| -> Vec<&'static str> {
         cell.split(',').map(|w| w.trim().trim_matches('`')).filter(|w| !w.is_empty()).collect()
@@ -74,9 +74,9 @@ fn rows(heading: &str) -> Vec<Row> {
     rows
 }
 
-/// A command that runs, and a channel of this process, in one group; and where the command answers.
+/// A group of a `chat` process and an in-process channel. `port` is the process's diagnostics port.
 struct Pair {
-    asked: Proc,
+    chat: Proc,
     port: u16,
     channel: Channel,
     events: Events,
@@ -94,8 +94,8 @@ fn pair(stack: &str) -> Pair {
     let file = std::env::temp_dir().join(format!("rgroups-counters-{first}.xml"));
     std::fs::write(&file, &text).expect("written");
     let transport = if stack.starts_with("<UDP") { "UDP" } else { "TCP" };
-    let set = |what: &str| format!("-D{transport}.diag.{what}");
-    let mut asked = Proc::start(&[
+    let set = |setting: &str| format!("-D{transport}.diag.{setting}");
+    let mut chat = Proc::start(&[
         "--json",
         "chat",
         "demo",
@@ -106,26 +106,26 @@ fn pair(stack: &str) -> Pair {
         &set("enabled=true"),
         &set(&format!("port={port}")),
     ]);
-    asked.find(PATIENCE, |v| v["type"] == "view");
+    chat.find(TIMEOUT, |v| v["type"] == "view");
     let config = Config::from_xml(&text).expect("the stack of the command");
     let joined = block_on(Channel::builder(config).name("B").connect("demo"));
     let (channel, events) = joined.expect("joins");
-    asked.view(PATIENCE, &["A", "B"]);
+    chat.view(TIMEOUT, &["A", "B"]);
     let _ = std::fs::remove_file(file);
-    Pair { asked, port, channel, events }
+    Pair { chat, port, channel, events }
 }
 
 impl Pair {
     fn inspect(&self) -> Inspection {
-        block_on(self.channel.inspect()).expect("it runs")
+        block_on(self.channel.inspect()).expect("the channel is open")
     }
 
-    /// The entries of the answer to these questions.
+    /// Probes the process for `keys` and returns the entries of its response.
     fn probe(&self, keys: &[&str]) -> Value {
         let port = self.port.to_string();
         let args = ["--json", "probe", "--bind", "127.0.0.1", "--port", &port];
         let all = [&args[..], keys].concat();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let ended = run(&all);
             if ended.code == Some(0) {
@@ -136,38 +136,41 @@ impl Pair {
     }
 }
 
-/// The names in `{name=value, name=value}`.
+/// Returns the names in `{name=value, name=value}`.
 fn names(entry: &Value) -> BTreeSet<String> {
     let text = entry.as_str().unwrap_or_default().trim_matches(['{', '}']);
     text.split(", ").filter_map(|pair| pair.split_once('=')).map(|(n, _)| n.to_owned()).collect()
 }
 
 #[test]
-fn every_counter_is_in_the_table_and_every_row_is_a_counter() {
+fn metrics_page_lists_exactly_the_existing_metrics() {
     let rows = rows("layer");
-    let mut there = BTreeSet::new();
+    let mut present = BTreeSet::new();
     for stack in STACKS {
         let pair = pair(stack);
         let inspected = pair.inspect().counters;
-        let answer = pair.probe(&["jmx"]);
+        let response = pair.probe(&["jmx"]);
         for (layer, name, _) in inspected {
-            let told = names(&answer[&layer]);
-            assert!(told.contains(&name), "{layer}.{name} cannot be read with probe: {told:?}");
-            there.insert((layer, name));
+            let reported = names(&response[&layer]);
+            assert!(
+                reported.contains(&name),
+                "{layer}.{name} cannot be read with probe: {reported:?}"
+            );
+            present.insert((layer, name));
         }
     }
     let listed: BTreeSet<(String, String)> = rows
         .iter()
         .flat_map(|r| r.layers.iter().map(|l| ((*l).to_owned(), r.name.to_owned())))
         .collect();
-    let missing: Vec<_> = there.difference(&listed).map(|(l, n)| format!("{l} {n}")).collect();
+    let missing: Vec<_> = present.difference(&listed).map(|(l, n)| format!("{l} {n}")).collect();
     assert!(missing.is_empty(), "not in docs/reference/metrics.md:\n{}", missing.join("\n"));
-    let gone: Vec<_> = listed.difference(&there).map(|(l, n)| format!("{l} {n}")).collect();
-    assert!(gone.is_empty(), "in docs/reference/metrics.md only:\n{}", gone.join("\n"));
+    let stale: Vec<_> = listed.difference(&present).map(|(l, n)| format!("{l} {n}")).collect();
+    assert!(stale.is_empty(), "in docs/reference/metrics.md only:\n{}", stale.join("\n"));
 }
 
 #[test]
-fn the_stacks_of_these_tests_have_every_layer() {
+fn test_stacks_contain_every_layer() {
     let stacks = STACKS.concat().replace("pbcast.", "");
     let listed = run(&["--json", "config", "protocols"]);
     let names: Vec<String> = listed
@@ -178,36 +181,36 @@ fn the_stacks_of_these_tests_have_every_layer() {
         .collect();
     assert!(names.len() > 20, "{listed:?}");
     for name in names.iter().filter(|n| !ALIKE.contains(&n.as_str())) {
-        let there = [" ", "/"].iter().any(|end| stacks.contains(&format!("<{name}{end}")));
-        assert!(there, "no stack has {name}");
+        let present = [" ", "/"].iter().any(|end| stacks.contains(&format!("<{name}{end}")));
+        assert!(present, "no stack has {name}");
     }
 }
 
 #[test]
-fn values_of_each_member_can_be_read_by_name() {
+fn per_member_values_are_readable_by_name() {
     let mut pair = pair(STACKS[0]);
-    // So that each has an account and windows with the other.
+    // Creates credit accounts and windows between the two members.
     let to = pair.channel.view().members()[0];
     block_on(pair.channel.send(Message::unicast(to, "x"))).expect("sent");
     block_on(pair.channel.send(Message::multicast("x"))).expect("sent");
-    pair.asked.find(PATIENCE, |v| v["type"] == "message");
+    pair.chat.find(TIMEOUT, |v| v["type"] == "message");
     let _ = &mut pair.events;
     let inspection = format!("{:?}", pair.inspect());
     let rows = rows("operation");
-    let asked: BTreeSet<String> = rows.iter().map(|r| format!("op={}", r.layers[0])).collect();
-    let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
-    let answer = pair.probe(&asked);
+    let keys: BTreeSet<String> = rows.iter().map(|r| format!("op={}", r.layers[0])).collect();
+    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+    let response = pair.probe(&keys);
     for row in rows {
         let (operation, field) = (row.layers[0], row.name);
-        let text = answer[operation].as_str().unwrap_or_default();
-        let told = text.split([' ', '\n']).any(|word| word.starts_with(&format!("{field}=")));
-        assert!(told, "{operation} says nothing of {field}: {text}");
+        let text = response[operation].as_str().unwrap_or_default();
+        let reported = text.split([' ', '\n']).any(|word| word.starts_with(&format!("{field}=")));
+        assert!(reported, "{operation} does not report {field}: {text}");
         assert!(
             inspection.contains(&format!(" {field}: ")),
             "inspect has no {field}: {inspection}"
         );
     }
-    // The same at once.
+    // `dump` returns the same values in one response.
     let dump = pair.probe(&["dump"]);
     for entry in ["MFC", "EDGE", "CHANNEL", "DROPPED", "MFC.printCredits", "CHANNEL.printHeard"] {
         assert!(dump[entry].is_string(), "{entry} is missing in {dump}");
@@ -215,16 +218,16 @@ fn values_of_each_member_can_be_read_by_name() {
 }
 
 #[test]
-fn every_requirement_that_speaks_of_a_number_has_one() {
+fn quantitative_requirements_have_a_metric() {
     let rows: Vec<Row> = rows("layer").into_iter().chain(rows("operation")).collect();
     let named = |id: &str| rows.iter().any(|r| r.requirements.contains(&id));
     for row in &rows {
         for id in &row.requirements {
             let known = catalogue::REQUIREMENTS.iter().any(|(known, _)| known == id);
-            assert!(known, "there is no requirement {id}, named with {}", row.name);
+            assert!(known, "unknown requirement {id} listed for {}", row.name);
         }
     }
-    for (id, asks) in catalogue::REQUIREMENTS {
-        assert_eq!(named(id), !WITHOUT.contains(id), "{id}: {asks}");
+    for (id, description) in catalogue::REQUIREMENTS {
+        assert_eq!(named(id), !WITHOUT.contains(id), "{id}: {description}");
     }
 }

@@ -1,4 +1,4 @@
-//! `decode`: live captures of JGroups members, and forged ones for what those do not have.
+//! `decode`: captures of real JGroups members, and synthetic captures for the cases they lack.
 
 use crate::{common, forge};
 
@@ -24,12 +24,12 @@ fn count(summary: &Value, kind: &str) -> u64 {
 }
 
 #[test]
-fn everything_in_the_captures_of_java_members_is_decoded_or_listed() {
+fn java_captures_are_fully_decoded_or_listed() {
     let kinds = ["packet", "fd_sock2", "handshake", "graceful_close"];
     let mut totals = [0; 4];
     let files = std::fs::read_dir(captures()).expect("test data");
     for file in files.map(|f| f.expect("an entry").path()) {
-        let ended = decode(file.to_str().expect("text"));
+        let ended = decode(file.to_str().expect("a string"));
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         let summary = ended.object("summary");
         for (total, kind) in totals.iter_mut().zip(kinds) {
@@ -43,9 +43,9 @@ fn everything_in_the_captures_of_java_members_is_decoded_or_listed() {
 }
 
 #[test]
-fn a_packet_is_printed_as_a_tree_with_its_place_in_the_capture() {
+fn packet_is_printed_as_a_tree_with_its_addresses() {
     let file = captures().join("udp3-join-leave.pcap");
-    let ended = run(&["decode", file.to_str().expect("text")]);
+    let ended = run(&["decode", file.to_str().expect("a string")]);
     let text = ended.stdout.join("\n");
     assert!(text.contains("udp 127.0.0.1:17901 > 239.77.8.8:46588"), "{text}");
     assert!(text.contains("\n  packet version=5.5.6 multicast single\n    message: "), "{text}");
@@ -56,12 +56,12 @@ fn a_packet_is_printed_as_a_tree_with_its_place_in_the_capture() {
 #[test]
 fn the_json_tree_names_ids_and_fields() {
     let file = captures().join("udp3-join-leave.pcap");
-    let ended = decode(file.to_str().expect("text"));
+    let ended = decode(file.to_str().expect("a string"));
     let gms = ended.objects().into_iter().find_map(|o| {
         let headers = o["messages"][0]["headers"].as_array()?.clone();
         headers.into_iter().find(|h| h["label"] == "GMS:JOIN_REQ")
     });
-    let gms = gms.expect("somebody joins");
+    let gms = gms.expect("the capture has a join request");
     assert_eq!(
         (&gms["protocol"], &gms["id"], &gms["magic"]),
         (&"GMS".into(), &12.into(), &55.into())
@@ -69,10 +69,10 @@ fn the_json_tree_names_ids_and_fields() {
 }
 
 #[test]
-fn pcapng_is_read_as_pcap_is() {
+fn pcapng_and_pcap_decode_identically() {
     let pcap = captures().join("tcp3-crash.pcap");
     let ng = File::pcapng_of(&std::fs::read(&pcap).expect("test data"));
-    let (old, new) = (decode(pcap.to_str().expect("text")), decoded(&ng));
+    let (old, new) = (decode(pcap.to_str().expect("a string")), decoded(&ng));
     let body = |e: &Ended| {
         let mut all = e.objects();
         all.pop();
@@ -83,7 +83,7 @@ fn pcapng_is_read_as_pcap_is() {
 }
 
 #[test]
-fn datagrams_in_fragments_over_ipv6_are_put_together() {
+fn ipv6_fragments_are_reassembled() {
     let payload = forge::multicast("demo", &[7; 5000]);
     let whole = udp(1000, 2000, &payload);
     let (first, rest) = whole.split_at(2400);
@@ -97,7 +97,7 @@ fn datagrams_in_fragments_over_ipv6_are_put_together() {
 }
 
 #[test]
-fn segments_out_of_order_and_repeated_are_one_stream() {
+fn reordered_and_duplicate_segments_are_reassembled() {
     let stream =
         forge::stream(&[forge::multicast("demo", b"one"), forge::multicast("demo", b"two")]);
     let (a, rest) = stream.split_at(20);
@@ -118,7 +118,7 @@ fn segments_out_of_order_and_repeated_are_one_stream() {
 }
 
 #[test]
-fn after_missing_segments_the_stream_is_taken_up_at_the_next_frame() {
+fn decoding_resumes_at_the_frame_after_a_gap() {
     let frame = |text: &[u8]| forge::frame(&forge::multicast("demo", text));
     let start = forge::stream(&[]);
     let (one, two, three) = (frame(b"one"), frame(b"two"), frame(b"three"));
@@ -136,17 +136,17 @@ fn after_missing_segments_the_stream_is_taken_up_at_the_next_frame() {
     let listed = summary["not_decoded"].as_array().expect("a list");
     let bytes = |why: &str| listed.iter().find(|u| u["reason"] == why).map(|u| u["bytes"].clone());
     assert_eq!(bytes("missing in the capture"), Some(missing.into()), "{summary}");
-    // Of the ten bytes, four were the length.
+    // Four of the ten bytes were the length prefix.
     assert_eq!(bytes("the start of a frame whose rest is missing"), Some(6.into()), "{summary}");
 }
 
 #[test]
-fn questions_to_the_diagnostics_port_and_answers_are_shown() {
-    let answer =
+fn probe_requests_and_responses_are_shown() {
+    let response =
         "A [ip=127.0.0.1:7800, 1 mbr(s), cluster=demo, version=5.5.6]\r\nkeys=jmx \x1b[2J\r\n";
     let file = File::pcap([
         datagram("224.0.75.75:7500", b"jmx=UDP keys"),
-        datagram("127.0.0.1:5000", answer.as_bytes()),
+        datagram("127.0.0.1:5000", response.as_bytes()),
         tcp(7500, 1, "S", b""),
         tcp(7500, 2, "A", b"member-addrs\n"),
     ]);
@@ -155,7 +155,7 @@ fn questions_to_the_diagnostics_port_and_answers_are_shown() {
         ended.objects().into_iter().filter(|o| o["type"] == "probe_request").collect();
     assert_eq!(requests[0]["text"], "jmx=UDP keys");
     assert_eq!(requests[1]["text"], "member-addrs");
-    assert_eq!(ended.object("probe_response")["text"], answer);
+    assert_eq!(ended.object("probe_response")["text"], response);
     let text = run(&["decode", file.path()]).stdout.join("\n");
     assert!(text.contains("\\u{1b}[2J") && !text.contains('\x1b'), "{text}");
 }
@@ -170,7 +170,7 @@ fn a_packet_of_another_version_is_shown_and_marked() {
 }
 
 #[test]
-fn what_looks_like_jgroups_and_is_broken_is_listed_and_exits_with_5() {
+fn malformed_packet_is_listed_and_exits_with_5() {
     let mut packet = forge::multicast("demo", b"text");
     packet.truncate(packet.len() - 2);
     let ended = decoded(&File::pcap([datagram("239.8.8.8:45588", &packet)]));
@@ -182,7 +182,7 @@ fn what_looks_like_jgroups_and_is_broken_is_listed_and_exits_with_5() {
 }
 
 #[test]
-fn packets_that_were_cut_or_are_something_else_are_listed() {
+fn truncated_and_foreign_packets_are_listed() {
     let mut cut = File::pcap([datagram("239.8.8.8:45588", &forge::multicast("demo", b"text"))]);
     cut.shorten_last_packet(10);
     let ended = decoded(&cut);
@@ -194,7 +194,7 @@ fn packets_that_were_cut_or_are_something_else_are_listed() {
 }
 
 #[test]
-fn a_broken_file_is_named_with_the_offset_and_the_reason() {
+fn corrupt_capture_reports_offset_and_reason() {
     let mut file = File::pcap([datagram("239.8.8.8:45588", &forge::multicast("demo", b"text"))]);
     let whole = file.length();
     file.truncate(whole - 3);
@@ -202,7 +202,7 @@ fn a_broken_file_is_named_with_the_offset_and_the_reason() {
     assert_eq!(ended.code, Some(1));
     let error = ended.stderr.clone();
     assert!(error.contains(file.path()), "{error}");
-    assert!(error.contains("byte 24: it ends in the middle of a record"), "{error}");
+    assert!(error.contains("byte 24: truncated record"), "{error}");
     for (content, why) in [
         (&b"no capture at all, just some text"[..], "byte 0: neither pcap nor pcapng"),
         (b"", "byte 0: the file is empty"),
@@ -214,14 +214,14 @@ fn a_broken_file_is_named_with_the_offset_and_the_reason() {
 }
 
 #[test]
-fn what_is_neither_a_file_nor_hex_says_so() {
+fn argument_that_is_neither_file_nor_hex_is_rejected() {
     let ended = run(&["decode", "./no-such.pcap"]);
     assert_eq!(ended.code, Some(1));
-    assert!(ended.stderr.contains("there is no file ./no-such.pcap"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("file ./no-such.pcap not found"), "{}", ended.stderr);
     let ended = run(&["decode", "2946zz"]);
     assert_eq!(ended.code, Some(2));
     assert!(ended.stderr.contains("'z' at position 4 is not a hex digit"), "{}", ended.stderr);
-    assert!(ended.stderr.contains("nor is there a file 2946zz"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("no file 2946zz exists either"), "{}", ended.stderr);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn a_capture_may_come_from_standard_input() {
     assert!(text.contains("31 JGroups packets"), "{text}");
 }
 
-/// The protocols of the headers in each packet, as decode tells them: number, then names.
+/// Returns the number of each packet and the protocols of its headers, as `decode` reports them.
 fn protocols_by_decode(file: &str) -> Vec<(u64, String)> {
     let mut all: Vec<(u64, String)> = Vec::new();
     for o in decode(file).objects() {
@@ -259,7 +259,7 @@ fn protocols_by_decode(file: &str) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn the_dissector_sees_in_wireshark_what_decode_sees() {
+fn wireshark_dissector_agrees_with_decode() {
     let script = run(&["decode", "--wireshark"]).stdout.join("\n");
     assert!(script.contains("function jgroups.dissector"));
     let script = File::of(script.as_bytes());
@@ -272,15 +272,15 @@ fn the_dissector_sees_in_wireshark_what_decode_sees() {
     };
     for name in ["tcp3-crash", "udp3-join-leave", "udp3-rsvp-frag-coordleave", "udp3-relay3"] {
         let file = captures().join(format!("{name}.pcap"));
-        let file = file.to_str().expect("text");
+        let file = file.to_str().expect("a string");
         let Ok(out) = tshark(file) else {
             println!("skipped: tshark is not installed");
             return;
         };
         let text = String::from_utf8_lossy(&out.stdout);
-        let complaints = String::from_utf8_lossy(&out.stderr);
-        assert!(!complaints.contains("Lua"), "{complaints}");
-        assert!(!text.contains("end is not known"), "{name}: {text}");
+        let warnings = String::from_utf8_lossy(&out.stderr);
+        assert!(!warnings.contains("Lua"), "{warnings}");
+        assert!(!text.contains("has an unknown length"), "{name}: {text}");
         let mut seen = Vec::new();
         for line in text.lines() {
             let mut columns = line.split('\t');

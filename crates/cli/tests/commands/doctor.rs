@@ -1,9 +1,9 @@
-//! `doctor` finds the fault: on the loopback interface with forged traffic, and in networks of
-//! their own where something is broken.
+//! `doctor`: diagnoses forged traffic on the loopback interface, and misconfigured network
+//! namespaces.
 
 use crate::{common, forge};
 
-use common::{Ended, Net, PATIENCE, run};
+use common::{Ended, Net, TIMEOUT, run};
 use serde_json::Value;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::process::Command;
@@ -18,7 +18,7 @@ fn port() -> u16 {
     36_000 + (std::process::id() % 100) as u16 * 20 + NEXT.fetch_add(2, Ordering::Relaxed)
 }
 
-/// A doctor that looks at the loopback interface and this port of the group.
+/// Runs `doctor` on the loopback interface with this multicast port.
 fn on_loopback(port: u16, more: &[&str]) -> Ended {
     let port = format!("-DUDP.mcast_port={port}");
     run(&[&["--json", "doctor", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port], more]
@@ -31,11 +31,11 @@ fn lines(e: &Ended) -> Vec<Value> {
     o["lines"].as_array().unwrap_or_else(|| panic!("no lines: {e:?}")).clone()
 }
 
-/// The texts of lines of this kind and topic.
+/// Returns the texts of the lines of this kind and topic.
 fn texts(e: &Ended, kind: &str, topic: &str) -> Vec<String> {
     let all = lines(e);
     let wanted = all.iter().filter(|l| l["kind"] == kind && l["topic"] == topic);
-    wanted.map(|l| l["text"].as_str().expect("text").to_owned()).collect()
+    wanted.map(|l| l["text"].as_str().expect("a string").to_owned()).collect()
 }
 
 fn remedy(e: &Ended, kind: &str, topic: &str) -> String {
@@ -44,14 +44,14 @@ fn remedy(e: &Ended, kind: &str, topic: &str) -> String {
     line.and_then(|l| l["remedy"].as_str()).unwrap_or_default().to_owned()
 }
 
-/// Multicasts this packet on the loopback interface until it is dropped.
-struct Talker {
+/// Multicasts a packet repeatedly on the loopback interface until dropped.
+struct Multicaster {
     stop: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-impl Talker {
-    fn start(port: u16, packet: Vec<u8>) -> Talker {
+impl Multicaster {
+    fn start(port: u16, packet: Vec<u8>) -> Multicaster {
         let stop = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
@@ -63,11 +63,11 @@ impl Talker {
                 std::thread::sleep(Duration::from_millis(20));
             }
         });
-        Talker { stop, thread: Some(thread) }
+        Multicaster { stop, thread: Some(thread) }
     }
 }
 
-impl Drop for Talker {
+impl Drop for Multicaster {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(t) = self.thread.take() {
@@ -77,21 +77,21 @@ impl Drop for Talker {
 }
 
 #[test]
-fn a_network_that_works_has_no_failures() {
+fn working_network_has_no_failures() {
     let ended = on_loopback(port(), &["--cluster", "demo", "--listen", "500ms"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     let multicast = texts(&ended, "ok", "multicast");
-    assert!(multicast[0].contains("own copies seen 20 of 20"), "{multicast:?}");
+    assert!(multicast[0].contains("20 of 20 looped back"), "{multicast:?}");
     let bind = texts(&ended, "ok", "bind");
     assert!(bind[0].starts_with("lo 127.0.0.1 (rule 1 of 1"), "{bind:?}");
-    assert!(texts(&ended, "note", "discovery")[0].contains("no member of \"demo\" answered"));
+    assert!(texts(&ended, "note", "discovery")[0].contains("no member of \"demo\" responded"));
 }
 
 #[test]
-fn members_that_answer_are_seen_with_what_they_are() {
+fn responding_members_are_listed_with_their_role() {
     let net = Net::udp();
     let mut a = net.start("chat", "evil\x1b[2J", &[]);
-    a.find(PATIENCE, |v| v["type"] == "view");
+    a.find(TIMEOUT, |v| v["type"] == "view");
     let settings: Vec<&str> = net.settings().collect();
     let ended =
         run(&[&["--json", "doctor", "--cluster", "demo", "--listen", "5s"], settings.as_slice()]
@@ -99,7 +99,7 @@ fn members_that_answer_are_seen_with_what_they_are() {
     let seen = texts(&ended, "seen", "members");
     assert!(seen[0].contains("coordinator, rgroups, speaks 5.5.6"), "{seen:?}");
     assert!(seen[0].starts_with("evil\\u{1b}"), "{seen:?}");
-    assert!(texts(&ended, "ok", "discovery")[0].contains("1 member(s) of \"demo\" answered"));
+    assert!(texts(&ended, "ok", "discovery")[0].contains("1 member(s) of \"demo\" responded"));
     assert!(texts(&ended, "seen", "clusters")[0].starts_with("cluster \"demo\": "));
     assert_eq!(ended.code, Some(0));
 }
@@ -107,10 +107,13 @@ fn members_that_answer_are_seen_with_what_they_are() {
 #[test]
 fn a_foreign_cluster_on_the_same_port_is_named() {
     let port = port();
-    let _other = Talker::start(port, forge::multicast("other", b"text"));
+    let _other = Multicaster::start(port, forge::multicast("other", b"text"));
     let ended = on_loopback(port, &["--cluster", "demo", "--listen", "3s"]);
     let found = texts(&ended, "warn", "clusters");
-    assert!(found[0].contains("cluster \"other\"") && found[0].contains("not ours"), "{found:?}");
+    assert!(
+        found[0].contains("cluster \"other\"") && found[0].contains("foreign cluster"),
+        "{found:?}"
+    );
     assert!(remedy(&ended, "warn", "clusters").contains("mcast_port"));
 }
 
@@ -119,15 +122,18 @@ fn a_member_of_another_version_is_a_failure() {
     let port = port();
     let mut packet = forge::multicast("demo", b"text");
     packet[..2].copy_from_slice(&[0x29, 0x00]);
-    let _old = Talker::start(port, packet);
+    let _old = Multicaster::start(port, packet);
     let ended = on_loopback(port, &["--cluster", "demo", "--listen", "3s"]);
     let found = texts(&ended, "fail", "versions");
-    assert!(found[0].contains("version 5.4.0, ours is 5.5.6"), "{found:?}");
+    assert!(
+        found[0].contains("version 5.4.0 is incompatible with local version 5.5.6"),
+        "{found:?}"
+    );
     assert!(found[0].contains("127.0.0.1:"), "{found:?}");
     assert_eq!(ended.code, Some(6));
 }
 
-/// A Java process that is killed at the end.
+/// A Java process that is killed when dropped.
 struct Java(std::process::Child);
 
 impl Drop for Java {
@@ -137,7 +143,8 @@ impl Drop for Java {
     }
 }
 
-/// JGroups reads its version from a file on its class path; one in front of it says another.
+/// Starts a Java member that reports version 5.4.8. JGroups reads its version from a file on the
+/// class path, which this function shadows.
 fn old_java(name: &str, plan: &str) -> Option<Java> {
     let Ok(class_path) = std::env::var("RGROUPS_JGROUPS_CP") else {
         println!("skipped: RGROUPS_JGROUPS_CP is not set");
@@ -159,9 +166,9 @@ fn old_java(name: &str, plan: &str) -> Option<Java> {
     Some(Java(java.spawn().expect("java starts")))
 }
 
-/// Asks until the fault is found: Java takes a while to start.
+/// Repeats `ask` until it reports a version mismatch, because Java is slow to start.
 fn until_found(ask: impl Fn() -> Ended) -> Ended {
-    let end = std::time::Instant::now() + 2 * PATIENCE;
+    let end = std::time::Instant::now() + 2 * TIMEOUT;
     loop {
         let ended = ask();
         if !texts(&ended, "fail", "versions").is_empty() || std::time::Instant::now() >= end {
@@ -180,7 +187,10 @@ fn a_java_member_of_another_version_is_found_by_multicast() {
     let Some(_old) = old_java("udp", &plan) else { return };
     let ended = until_found(|| on_loopback(port, &["--cluster", "chat", "--listen", "3s"]));
     let found = texts(&ended, "fail", "versions");
-    assert!(found[0].contains("version 5.4.8, ours is 5.5.6"), "{found:?}");
+    assert!(
+        found[0].contains("version 5.4.8 is incompatible with local version 5.5.6"),
+        "{found:?}"
+    );
     assert_eq!(ended.code, Some(6));
 }
 
@@ -199,22 +209,22 @@ fn a_java_member_of_another_version_is_found_over_tcp() {
     let more = ["-DTCPPING.port_range=0", "--cluster", "chat", &hosts];
     let ended = until_found(|| run(&[&args[..], &more].concat()));
     let found = texts(&ended, "fail", "versions");
-    assert!(found[0].contains("closed the connection at our handshake"), "{found:?}");
-    assert!(remedy(&ended, "fail", "versions").contains("another version than 5.5.6"));
+    assert!(found[0].contains("closed the connection after the handshake"), "{found:?}");
+    assert!(remedy(&ended, "fail", "versions").contains("version other than 5.5.6"));
     assert_eq!(ended.code, Some(6));
 }
 
 #[test]
-fn another_program_on_the_port_is_told_apart_from_members() {
+fn non_jgroups_traffic_is_a_warning() {
     let port = port();
-    let _other = Talker::start(port, b"HELLO?".to_vec());
+    let _other = Multicaster::start(port, b"HELLO?".to_vec());
     let ended = on_loopback(port, &["--listen", "3s"]);
-    assert!(texts(&ended, "warn", "multicast")[0].contains("no JGroups"), "{ended:?}");
+    assert!(texts(&ended, "warn", "multicast")[0].contains("non-JGroups traffic"), "{ended:?}");
     assert_eq!(ended.code, Some(0));
 }
 
 #[test]
-fn an_interface_that_is_not_there_is_a_failure_that_names_those_that_are() {
+fn unknown_interface_fails_and_lists_the_available_ones() {
     for rule in ["match-interface:no-such-interface", "203.0.113.7"] {
         let rule = format!("-DUDP.bind_addr={rule}");
         let ended = run(&["--json", "doctor", &rule]);
@@ -225,9 +235,9 @@ fn an_interface_that_is_not_there_is_a_failure_that_names_those_that_are() {
 }
 
 #[test]
-fn text_has_a_line_each_and_the_report_has_them_too() {
+fn text_output_and_report_file_list_each_check() {
     let file = std::env::temp_dir().join(format!("rgroups-doctor-{}.txt", std::process::id()));
-    let path = file.to_str().expect("text");
+    let path = file.to_str().expect("a string");
     let port = format!("-DUDP.mcast_port={}", port());
     let args = ["doctor", "-DUDP.bind_addr=127.0.0.1", &port, "--listen", "100ms"];
     let ended = run(&[&args[..], &["--report", path]].concat());
@@ -240,14 +250,14 @@ fn text_has_a_line_each_and_the_report_has_them_too() {
 }
 
 #[test]
-fn over_tcp_members_and_strangers_are_told_apart() {
+fn tcp_members_are_distinguished_from_other_programs() {
     let net = Net::tcp();
     let mut a = net.start("chat", "A", &[]);
-    a.find(PATIENCE, |v| v["type"] == "view");
-    let stranger = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
-    let at = stranger.local_addr().expect("bound");
-    // It closes whatever comes, as a member of another version does after the handshake.
-    std::thread::spawn(move || stranger.incoming().for_each(drop));
+    a.find(TIMEOUT, |v| v["type"] == "view");
+    let foreign = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
+    let at = foreign.local_addr().expect("bound");
+    // Closes every connection, as a member of another version does after the handshake.
+    std::thread::spawn(move || foreign.incoming().for_each(drop));
     let member = net.settings().find_map(|s| s.strip_prefix("-DTCP.bind_port=")).expect("set");
     let hosts = format!("--hosts=127.0.0.1:{member},{at}");
     let settings: Vec<&str> = net.settings().filter(|s| !s.contains("port_range")).collect();
@@ -259,10 +269,10 @@ fn over_tcp_members_and_strangers_are_told_apart() {
     assert_eq!(ended.code, Some(6));
 }
 
-/// Runs the doctor in a network of its own, which `setup` prepares. `None`, said aloud, where that
-/// is not permitted.
+/// Runs `doctor` in a new network namespace that `setup` prepares. Prints a notice and returns
+/// `None` if namespaces are not permitted.
 fn in_network(setup: &str, args: &[&str]) -> Option<Ended> {
-    // What is in /sys is of the network that it was mounted in.
+    // /sys describes the network namespace in which it was mounted.
     let script = format!(
         "set -e; mount -t sysfs none /sys || true; ip link set lo up; {setup}; exec \"$@\""
     );
@@ -278,26 +288,27 @@ fn in_network(setup: &str, args: &[&str]) -> Option<Ended> {
         "doctor",
     ]);
     let Ok(out) = command.args(args).env_remove("RGROUPS_TRANSPORT").output() else {
-        println!("skipped: there is no unshare");
+        println!("skipped: unshare is not installed");
         return None;
     };
     let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
     if out.stdout.is_empty() {
-        println!("skipped: no network of our own: {stderr}");
+        println!("skipped: cannot create a network namespace: {stderr}");
         return None;
     }
     let stdout = String::from_utf8_lossy(&out.stdout).lines().map(str::to_owned).collect();
     Some(Ended { code: out.status.code(), stdout, stderr })
 }
 
-/// A card of our own: where the kernel has no dummies, one end of a cable.
-const CARD: &str = "add() { ip link add $1 type dummy 2>/dev/null || { \
+/// Defines the shell function `add` and creates interface `card0`: a dummy interface, or one end of
+/// a veth pair if the kernel has no dummy driver.
+const INTERFACE: &str = "add() { ip link add $1 type dummy 2>/dev/null || { \
                     ip link add $1 type veth peer name $1-far; ip link set $1-far up; }; \
                     ip addr add $2/24 dev $1; ip link set $1 up; }; add card0 10.7.7.1";
 
 #[test]
 fn a_network_without_multicast_is_found() {
-    let setup = format!("{CARD}; echo 0 > /proc/sys/net/ipv4/igmp_max_memberships");
+    let setup = format!("{INTERFACE}; echo 0 > /proc/sys/net/ipv4/igmp_max_memberships");
     let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 10.7.7.1 (default"), "{ended:?}");
     let found = texts(&ended, "fail", "multicast");
@@ -306,11 +317,11 @@ fn a_network_without_multicast_is_found() {
     assert_eq!(ended.code, Some(6));
 }
 
-/// A rule of the routing tables that refuses is what can be set up without a packet filter.
+/// Uses a `prohibit` routing rule, which needs no packet filter.
 #[test]
-fn a_port_to_which_nothing_comes_through_is_found() {
+fn blocked_port_is_detected() {
     let setup = format!(
-        "{CARD}; ip rule add pref 100 lookup local; ip rule del pref 0; \
+        "{INTERFACE}; ip rule add pref 100 lookup local; ip rule del pref 0; \
          ip rule add pref 10 to 10.7.7.1 ipproto tcp dport 7900 prohibit"
     );
     let args = ["--transport", "tcp", "-DTCP.bind_port=7800", "--hosts=10.7.7.1:7800"];
@@ -322,26 +333,26 @@ fn a_port_to_which_nothing_comes_through_is_found() {
 }
 
 #[test]
-fn the_machine_has_lines_for_firewall_clock_and_processors() {
+fn firewall_clock_and_cpu_are_checked() {
     let ended = on_loopback(port(), &["--listen", "100ms"]);
     let through = texts(&ended, "ok", "firewall");
-    assert!(through[0].contains("come through on 127.0.0.1: udp "), "{through:?}");
+    assert!(through[0].contains("arrive on 127.0.0.1: udp "), "{through:?}");
     let whole: Vec<String> = ["ok", "warn"].iter().flat_map(|k| texts(&ended, k, "cpu")).collect();
     assert!(whole[0].contains("processors"), "{whole:?}");
     assert!(lines(&ended).iter().any(|l| l["topic"] == "clock"), "{ended:?}");
 }
 
 #[test]
-fn a_card_that_does_not_multicast_is_found() {
-    let setup = format!("{CARD}; ip link set card0 multicast off");
+fn interface_without_multicast_is_detected() {
+    let setup = format!("{INTERFACE}; ip link set card0 multicast off");
     let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
-    assert_eq!(texts(&ended, "fail", "interface"), ["card0 does not multicast"]);
+    assert_eq!(texts(&ended, "fail", "interface"), ["card0 has multicast disabled"]);
     assert_eq!(ended.code, Some(6));
 }
 
 #[test]
-fn a_second_card_is_a_warning() {
-    let setup = format!("{CARD}; add card1 10.8.8.1");
+fn second_interface_is_a_warning() {
+    let setup = format!("{INTERFACE}; add card1 10.8.8.1");
     let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
     let found = texts(&ended, "warn", "bind");
     assert!(found[0].contains("card1"), "{found:?}");
@@ -349,8 +360,8 @@ fn a_second_card_is_a_warning() {
 }
 
 #[test]
-fn a_card_that_is_down_is_a_failure() {
-    let setup = format!("{CARD}; ip link set card0 down");
+fn interface_that_is_down_is_a_failure() {
+    let setup = format!("{INTERFACE}; ip link set card0 down");
     let args = ["-DUDP.bind_addr=10.7.7.1", "--listen", "100ms"];
     let Some(ended) = in_network(&setup, &args) else { return };
     let found = [texts(&ended, "fail", "interface"), texts(&ended, "fail", "multicast")].concat();
@@ -359,12 +370,12 @@ fn a_card_that_is_down_is_a_failure() {
 }
 
 #[test]
-fn over_tcp_nobody_named_is_a_warning() {
+fn tcp_without_initial_hosts_is_a_warning() {
     let net = Net::tcp();
     let settings: Vec<&str> = net.settings().collect();
     let args = ["--json", "doctor", "--transport", "tcp", "-DTCPPING.initial_hosts="];
     let ended = run(&[&args[..], settings.as_slice()].concat());
-    assert!(texts(&ended, "warn", "discovery")[0].contains("nobody is named"), "{ended:?}");
+    assert!(texts(&ended, "warn", "discovery")[0].contains("no discovery addresses"), "{ended:?}");
     assert!(texts(&ended, "ok", "ports")[0].contains("is free"), "{ended:?}");
     assert_eq!(ended.code, Some(0));
 }

@@ -4,7 +4,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc, names};
+use common::{Ended, Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write;
@@ -55,7 +55,7 @@ impl Redirected {
 
     /// Returns the exit code and the standard error.
     fn end(&mut self) -> (Option<i32>, String) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.0.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "recv is still running");
             std::thread::sleep(Duration::from_millis(10));
@@ -73,7 +73,7 @@ impl Drop for Redirected {
 }
 
 fn wait_for_size(member: &mut Proc, size: usize) {
-    member.find(PATIENCE, |v| v["type"] == "view" && names(v).len() == size);
+    member.find(TIMEOUT, |v| v["type"] == "view" && names(v).len() == size);
 }
 
 /// Starts a `recv` and waits until its view has `size` members.
@@ -84,12 +84,12 @@ fn recv(net: &Net, name: &str, size: usize, args: &[&str]) -> Proc {
 }
 
 fn next_message(member: &mut Proc) -> Value {
-    member.find(PATIENCE, |v| v["type"] == "message").1
+    member.find(TIMEOUT, |v| v["type"] == "message").1
 }
 
 fn finish(mut sender: Proc) -> Ended {
     sender.close_input();
-    sender.end(PATIENCE)
+    sender.end(TIMEOUT)
 }
 
 fn status_of(sender: &Ended, name: &str) -> Value {
@@ -116,7 +116,7 @@ fn a_receiver_that_is_excluded_during_the_transfer_is_named() {
     next_message(&mut c);
     next_message(&mut b);
     c.kill();
-    b.view(PATIENCE, &["B", "A"]);
+    b.view(TIMEOUT, &["B", "A"]);
     a.write("second");
     let a = finish(a);
     assert_not_confirmed_by(&a, "C", &["left"]);
@@ -133,7 +133,7 @@ fn a_receiver_that_misses_messages_and_merges_back_is_named() {
     next_message(&mut c);
     next_message(&mut b);
     c.signal("STOP");
-    b.view(PATIENCE, &["B", "A"]);
+    b.view(TIMEOUT, &["B", "A"]);
     a.write("second");
     next_message(&mut b);
     c.signal("CONT");
@@ -151,18 +151,18 @@ fn a_unicast_whose_target_has_left_is_not_a_success() {
     a.write("first");
     next_message(&mut c);
     c.kill();
-    b.view(PATIENCE, &["B", "A"]);
+    b.view(TIMEOUT, &["B", "A"]);
     a.write("second");
     assert_not_confirmed_by(&finish(a), "C", &["left"]);
 }
 
 #[test]
-fn a_receiver_that_leaves_with_everything_is_no_failure() {
+fn receiver_may_leave_after_the_last_message() {
     let net = Net::udp();
     let b = recv(&net, "B", 1, &["--count", "2"]);
     let mut a = net.start("send", "A", &["--members", "2"]);
     a.write("one\ntwo");
-    assert_eq!(b.end(PATIENCE).code, Some(0));
+    assert_eq!(b.end(TIMEOUT).code, Some(0));
     let a = finish(a);
     assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
 }
@@ -171,20 +171,20 @@ fn a_receiver_that_leaves_with_everything_is_no_failure() {
 fn messages_beyond_the_count_are_not_confirmed() {
     let net = Net::udp();
     let b = recv(&net, "B", 1, &["--count", "2"]);
-    let a = net.start("send", "A", &["--members", "2", "--count", "3"]).end(PATIENCE);
-    assert_eq!(b.end(PATIENCE).object("summary")["messages"], 2);
+    let a = net.start("send", "A", &["--members", "2", "--count", "3"]).end(TIMEOUT);
+    assert_eq!(b.end(TIMEOUT).object("summary")["messages"], 2);
     assert_not_confirmed_by(&a, "B", &["failed", "left"]);
 }
 
 #[test]
-fn another_sender_is_no_failure_for_a_multicast_but_is_for_a_unicast() {
+fn non_receiving_member_fails_only_unicasts() {
     let net = Net::udp();
     let mut b = recv(&net, "B", 1, &[]);
     let mut first = net.start("send", "A1", &["--members", "2"]);
     first.write("from A1");
     next_message(&mut b);
 
-    let unicast = net.start("send", "U", &["--to", "A1", "--", "x"]).end(PATIENCE);
+    let unicast = net.start("send", "U", &["--to", "A1", "--", "x"]).end(TIMEOUT);
     assert_not_confirmed_by(&unicast, "A1", &["not_receiving"]);
 
     let mut second = net.start("send", "A2", &["--members", "3"]);
@@ -211,7 +211,7 @@ fn commands_that_discard_messages_do_not_confirm_them() {
         let net = Net::udp();
         let mut member = net.start_words(command, "B", args);
         wait_for_size(&mut member, 1);
-        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).end(PATIENCE);
+        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).end(TIMEOUT);
         assert_not_confirmed_by(&sender, "B", &["not_receiving"]);
     }
 }
@@ -222,7 +222,7 @@ fn senders_that_come_and_go_do_not_fail_each_other() {
     let _b = recv(&net, "B", 1, &["--summary"]);
     let send_repeatedly = || {
         for _ in 0..10 {
-            let a = net.start("send", "A", &["--count", "100"]).end(PATIENCE);
+            let a = net.start("send", "A", &["--count", "100"]).end(TIMEOUT);
             assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
         }
     };
@@ -238,7 +238,7 @@ fn confirmed_data_is_in_the_file_even_if_the_receiver_is_killed() {
     let (net, file) = (Net::udp(), TempFile::new("confirmed"));
     let mut b = recv(&net, "B", 1, &["--out", file.path()]);
     let a = net.start("send", "A", &["--members", "2", "--count", "50", "--size", "100"]);
-    assert_eq!(a.end(PATIENCE).code, Some(0));
+    assert_eq!(a.end(TIMEOUT).code, Some(0));
     b.kill();
     assert_eq!(file.read().len(), 5000);
 }
@@ -250,7 +250,7 @@ fn empty_lines_are_messages() {
     let mut a = net.start("send", "A", &["--members", "2"]);
     a.write("one\n\ntwo\n\nthree");
     assert_eq!(finish(a).code, Some(0));
-    let objects = b.end(PATIENCE).objects();
+    let objects = b.end(TIMEOUT).objects();
     let texts: Vec<&str> = objects.iter().filter_map(|v| v["text"].as_str()).collect();
     assert_eq!(texts, ["one", "", "two", "", "three"]);
 }
@@ -271,7 +271,7 @@ fn any_bytes_pass_unchanged() {
 }
 
 #[test]
-fn a_shared_name_is_rejected_by_every_command_and_an_address_selects_one_member() {
+fn ambiguous_name_is_rejected_and_address_selects_one() {
     let (net, file) = (Net::udp(), TempFile::new("state"));
     let _first = recv(&net, "worker", 1, &[]);
     let mut second = recv(&net, "worker", 2, &[]);
@@ -281,13 +281,13 @@ fn a_shared_name_is_rejected_by_every_command_and_an_address_selects_one_member(
         (&["request"], &["method", "--to", "worker"]),
         (&["state", "get"], &[file.path(), "--from", "worker"]),
     ] {
-        let ended = net.start_words(command, "A", args).end(PATIENCE);
+        let ended = net.start_words(command, "A", args).end(TIMEOUT);
         assert_eq!(ended.code, Some(1), "{command:?}: {ended:?}");
         error = ended.objects()[0]["error"]["message"].as_str().unwrap().to_owned();
         assert!(error.starts_with("2 members are named \"worker\""), "{command:?}: {error}");
     }
     let address = error.rsplit(' ').next().unwrap();
-    let sent = net.start("send", "A", &["--to", address, "--", "for you"]).end(PATIENCE);
+    let sent = net.start("send", "A", &["--to", address, "--", "for you"]).end(TIMEOUT);
     assert_eq!(sent.code, Some(0), "{sent:?}");
     assert_eq!(next_message(&mut second)["text"], "for you");
 }
@@ -306,7 +306,7 @@ fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
     let pid = rustix::process::Pid::from_child(&c.0);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     assert_eq!(c.end().0, Some(143));
-    assert_not_confirmed_by(&a.end(PATIENCE), "C", &["left", "failed"]);
+    assert_not_confirmed_by(&a.end(TIMEOUT), "C", &["left", "failed"]);
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn a_closed_pipe_ends_the_receiver_quietly_and_confirms_nothing() {
     let mut c = Redirected::recv(&net, Stdio::piped());
     drop(c.0.stdout.take());
     wait_for_size(&mut b, 2);
-    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(PATIENCE);
+    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(TIMEOUT);
     assert_eq!(c.end().0, Some(0));
     assert_not_confirmed_by(&a, "C", &["left"]);
 }
@@ -333,7 +333,7 @@ fn a_write_error_fails_the_receiver_and_the_sender() {
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = Redirected::recv(&net, full_disk());
     wait_for_size(&mut b, 2);
-    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(PATIENCE);
+    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(TIMEOUT);
     let (code, stderr) = c.end();
     assert_eq!(code, Some(1), "{stderr}");
     assert!(stderr.contains("cannot write to standard output"), "{stderr}");

@@ -1,39 +1,39 @@
-//! Flow control between processes over real sockets: with a member that takes a megabyte a second,
-//! with one that reads nothing, and over connections that break. What every process held at most is
-//! printed (`--nocapture`) and within what the configuration allows.
+//! Flow control between processes over real sockets: with a member that consumes 1 MB/s, with a
+//! paused member, and over connections that break. Each process's peak memory is printed
+//! (`--nocapture`) and must stay within the bound that the configuration implies.
 //!
-//! Usually a few megabytes with little credit. `RGROUPS_FLOW_MB=60` sends sixty with the credit of the
-//! presets, which shows that memory does not depend on how much is sent.
+//! By default the tests send 2 MB with reduced credit. `RGROUPS_FLOW_MB=60` sends 60 MB with the
+//! presets' credit, which shows that memory does not depend on the amount sent.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc, names};
+use common::{Ended, Net, Proc, TIMEOUT, names};
 use rgroups::{Channel, Config, Event, Message, block_on};
 use serde_json::Value;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 const MB: u64 = 1_000_000;
-/// What the slow member takes in a second.
+/// Consumption rate of the slow member, in bytes per second.
 const RATE: u64 = MB;
 const MESSAGE: u64 = 10_000;
-/// The program itself, its threads and buffers.
+/// Memory of the program itself, its threads and its buffers, in bytes.
 const BASE: u64 = 24 * MB;
 /// STABLE.max_bytes in both presets.
 const STABLE_BYTES: u64 = 4 * MB;
 
-/// How much to send, and with how much credit.
+/// The amount to send and the credit, in bytes.
 struct Load {
     bytes: u64,
     credits: u64,
-    /// The settings for it.
+    /// The `-D` options that set the credit.
     settings: Vec<String>,
 }
 
 impl Load {
     fn new(net: &Net) -> Self {
-        let wish = std::env::var("RGROUPS_FLOW_MB").ok();
-        match wish.map(|mb| mb.parse::<u64>().expect("RGROUPS_FLOW_MB is a number")) {
+        let requested = std::env::var("RGROUPS_FLOW_MB").ok();
+        match requested.map(|mb| mb.parse::<u64>().expect("RGROUPS_FLOW_MB is a number")) {
             Some(mb) => {
                 let credits = if net.transport == "udp" { 4 * MB } else { 2 * MB };
                 Load { bytes: mb * MB, credits, settings: Vec::new() }
@@ -55,13 +55,13 @@ impl Load {
         net.start(command, name, &[how, &settings[..]].concat())
     }
 
-    /// A member that receives all of it.
+    /// Starts a member that receives the whole load.
     fn receiver(&self, net: &Net, name: &str, how: &[&str]) -> Proc {
         let count = self.messages().to_string();
         self.start(net, "recv", name, &[how, &["--count", &count]].concat())
     }
 
-    /// The member that sends it, when there are so many.
+    /// Starts the sender, which waits for a view of `members` members.
     fn sender(&self, net: &Net, members: usize, how: &[&str]) -> Proc {
         let (members, count) = (members.to_string(), self.messages().to_string());
         let size = MESSAGE.to_string();
@@ -69,22 +69,25 @@ impl Load {
         self.start(net, "send", "A", &[&load[..], &["--confirm", "600s"], how].concat())
     }
 
-    fn patience(&self) -> Duration {
-        PATIENCE * 2 + Duration::from_secs(3 * self.bytes / RATE)
+    fn timeout(&self) -> Duration {
+        TIMEOUT * 2 + Duration::from_secs(3 * self.bytes / RATE)
     }
 
-    /// How long it takes the slow member at least, once all credit is used.
-    fn least(&self) -> f64 {
+    /// Returns the minimum duration of the transfer in seconds: the time that the slow member needs
+    /// for the bytes beyond the initial credit.
+    fn min_seconds(&self) -> f64 {
         (self.bytes - self.credits) as f64 / RATE as f64
     }
 
-    /// What a member may hold: credit that it granted and was granted in both pools, and what is kept
-    /// until it is stable, for each member (DECISIONS of the budget: credits come on top of it).
+    /// Returns the memory bound of a process in bytes. Each member accounts for the credit granted
+    /// in both directions and pools, plus the messages retained until they are stable. Credit comes
+    /// on top of the memory budget.
     fn allowed(&self, members: u64) -> u64 {
         BASE + MESSAGE + members * (2 * self.credits + STABLE_BYTES)
     }
 
-    /// Everybody has all of it, and nobody held more than it may.
+    /// Checks that every member transferred all bytes within its memory bound, and returns the
+    /// summaries.
     fn check(&self, net: &Net, members: u64, ended: Vec<(&str, Ended)>) -> Vec<Value> {
         let allowed = self.allowed(members);
         let mut all = Vec::new();
@@ -116,115 +119,115 @@ fn seconds(summary: &Value) -> f64 {
 fn one_receiver(net: &Net) {
     let load = Load::new(net);
     let mut b = load.receiver(net, "B", &["--summary", "--rate", &RATE.to_string()]);
-    b.view(PATIENCE, &["B"]);
+    b.view(TIMEOUT, &["B"]);
     let a = load.sender(net, 2, &["--to", "B"]);
-    let a = a.end(load.patience());
-    let all = load.check(net, 2, vec![("A", a), ("B", b.end(PATIENCE))]);
-    assert!(seconds(&all[0]) >= load.least(), "A went at B's pace");
+    let a = a.end(load.timeout());
+    let all = load.check(net, 2, vec![("A", a), ("B", b.end(TIMEOUT))]);
+    assert!(seconds(&all[0]) >= load.min_seconds(), "A must be throttled to B's rate");
 }
 
 #[test]
-fn udp_a_sender_keeps_the_pace_of_its_receiver() {
+fn udp_sender_is_throttled_to_its_receiver() {
     one_receiver(&Net::udp());
 }
 
 #[test]
-fn tcp_a_sender_keeps_the_pace_of_its_receiver() {
+fn tcp_sender_is_throttled_to_its_receiver() {
     one_receiver(&Net::tcp());
 }
 
-/// S0-16 and S0-18: the fast members are given nothing earlier than the slow one's credit allows.
-fn a_group(net: &Net) {
+/// S0-16 and S0-18: the fast members receive no earlier than the slow member's credit allows.
+fn slowest_of_group(net: &Net) {
     let load = Load::new(net);
     let mut b = load.receiver(net, "B", &["--summary"]);
-    b.view(PATIENCE, &["B"]);
+    b.view(TIMEOUT, &["B"]);
     let c = load.receiver(net, "C", &["--summary"]);
     let d = load.receiver(net, "D", &["--summary", "--rate", &RATE.to_string()]);
-    let a = load.sender(net, 4, &[]).end(load.patience());
-    let [b, c, d] = [b, c, d].map(|p| p.end(load.patience()));
+    let a = load.sender(net, 4, &[]).end(load.timeout());
+    let [b, c, d] = [b, c, d].map(|p| p.end(load.timeout()));
     let all = load.check(net, 4, vec![("A", a), ("B", b), ("C", c), ("D", d)]);
     for (name, summary) in ["B", "C"].iter().zip(&all[1..]) {
-        // The clocks of the two begin with their first messages, a moment apart.
+        // Each member starts its clock at its first message, so the clocks differ slightly.
         let took = seconds(summary) + 0.5;
-        assert!(took >= load.least(), "{name} had all of it after {took} s");
+        assert!(took >= load.min_seconds(), "{name} finished after {took} s");
     }
 }
 
 #[test]
-fn udp_a_group_keeps_the_pace_of_its_slowest_member() {
-    a_group(&Net::udp());
+fn udp_group_is_throttled_to_its_slowest_member() {
+    slowest_of_group(&Net::udp());
 }
 
 #[test]
-fn tcp_a_group_keeps_the_pace_of_its_slowest_member() {
-    a_group(&Net::tcp());
+fn tcp_group_is_throttled_to_its_slowest_member() {
+    slowest_of_group(&Net::tcp());
 }
 
-/// S0-26: D stops reading its sockets, which hold less than the credit. B and C still get all that
-/// there is credit for, and the rest once D goes on.
-fn a_member_that_reads_nothing(net: &Net) {
+/// S0-26: D stops reading its sockets, whose buffers are smaller than the credit. B and C still
+/// receive everything that the credit covers, and the rest once D resumes.
+fn paused_member(net: &Net) {
     let mut load = Load::new(net);
     let is_tcp = net.transport == "tcp";
     if is_tcp {
         load.settings.extend(["send", "recv"].map(|s| format!("-DTCP.{s}_buf_size=32k")));
     }
     let mut b = load.receiver(net, "B", &[]);
-    b.view(PATIENCE, &["B"]);
+    b.view(TIMEOUT, &["B"]);
     let mut c = load.receiver(net, "C", &[]);
     let mut d = load.receiver(net, "D", &["--summary"]);
-    d.find(PATIENCE, |v| v["type"] == "view" && names(v).len() == 3);
+    d.find(TIMEOUT, |v| v["type"] == "view" && names(v).len() == 3);
     d.signal("STOP");
     let mut a = load.sender(net, 3, &[]);
     let mut got = [0u64; 2];
     for (n, member) in [&mut b, &mut c].into_iter().enumerate() {
         while got[n] < load.credits / MESSAGE {
-            member.find(PATIENCE, |v| v["type"] == "message");
+            member.find(TIMEOUT, |v| v["type"] == "message");
             got[n] += 1;
         }
     }
     assert!(a.is_running(), "the rest waits for D");
     d.signal("CONT");
-    let a = a.end(load.patience());
-    let d = d.end(load.patience());
+    let a = a.end(load.timeout());
+    let d = d.end(load.timeout());
     load.check(net, 4, vec![("A", a), ("D", d)]);
     for (name, p) in [("B", b), ("C", c)] {
-        // It printed every message, and no summary.
-        let got = p.end(load.patience()).objects();
+        // These receivers print every message and no summary.
+        let got = p.end(load.timeout()).objects();
         let read = got.iter().filter(|v| v["type"] == "message").count() as u64;
         assert_eq!(read, load.messages() - load.credits / MESSAGE, "{name} has the rest");
     }
 }
 
 #[test]
-fn udp_a_member_that_reads_nothing_holds_back_only_what_has_no_credit() {
-    a_member_that_reads_nothing(&Net::udp());
+fn udp_paused_member_blocks_only_sends_beyond_credit() {
+    paused_member(&Net::udp());
 }
 
 #[test]
-fn tcp_a_member_that_reads_nothing_holds_back_only_what_has_no_credit() {
-    a_member_that_reads_nothing(&Net::tcp());
+fn tcp_paused_member_blocks_only_sends_beyond_credit() {
+    paused_member(&Net::tcp());
 }
 
-/// S0-20: the connection between A and B is broken fifty times in a stream of multicasts.
+/// S0-20: the connection between A and B breaks fifty times during a stream of multicasts.
 #[test]
 fn tcp_connections_that_break_lose_nothing() {
     let full = std::env::var_os("RGROUPS_FLOW_MB").is_some();
     let messages: u32 = if full { 10_000 } else { 1_000 };
-    let place = |l: &TcpListener| l.local_addr().expect("bound");
+    let address_of = |l: &TcpListener| l.local_addr().expect("bound");
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    let places: [SocketAddr; 2] = [place(&listeners[0]), place(&listeners[1])];
+    let addresses: [SocketAddr; 2] = [address_of(&listeners[0]), address_of(&listeners[1])];
     drop(listeners);
     let join = |name: &str, at: SocketAddr| {
-        let config = Config::tcp(places.map(Into::into))
+        let config = Config::tcp(addresses.map(Into::into))
             .set("TCP", "bind_addr", "127.0.0.1")
             .and_then(|c| c.set("TCP", "bind_port", &at.port().to_string()))
             .and_then(|c| c.set("TCPPING", "port_range", "0"))
             .expect("valid");
         block_on(Channel::builder(config).name(name).connect("breaks")).expect("joined")
     };
-    let (b, mut of_b) = join("B", places[1]);
-    let (a, mut of_a) = join("A", places[0]);
-    let reads_own = std::thread::spawn(move || while block_on(of_a.next()).is_some() {});
+    let (b, mut of_b) = join("B", addresses[1]);
+    let (a, mut of_a) = join("A", addresses[0]);
+    let loopback_reader = std::thread::spawn(move || while block_on(of_a.next()).is_some() {});
     let reader = std::thread::spawn(move || {
         let mut got = Vec::new();
         while got.len() < messages as usize {
@@ -239,8 +242,8 @@ fn tcp_connections_that_break_lose_nothing() {
     for i in 0..messages {
         block_on(a.send(Message::multicast(i.to_be_bytes().to_vec()))).expect("sent");
         if i % (messages / 50) == 7 {
-            // What is cut off falls silent; healed, its streams have gaps, and break.
-            a.admin().block([places[1]]);
+            // Blocking drops traffic silently. After healing, the streams have gaps and are reset.
+            a.admin().block([addresses[1]]);
             std::thread::sleep(Duration::from_millis(1));
             a.admin().heal();
         }
@@ -250,5 +253,5 @@ fn tcp_connections_that_break_lose_nothing() {
     assert!(got == expected, "all {messages}, in order, once: {}", got.len());
     block_on(b.close()).ok();
     block_on(a.close()).ok();
-    reads_own.join().expect("no panic");
+    loopback_reader.join().expect("no panic");
 }

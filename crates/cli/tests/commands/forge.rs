@@ -1,4 +1,4 @@
-//! Capture files made by hand, of raw IP packets.
+//! Builds synthetic capture files from raw IP packets.
 
 use bytes::Bytes;
 use rgroups_wire::header::{Rtt, TpHeader};
@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A file that is removed at the end.
+/// A temporary file that is removed when dropped.
 #[derive(Debug)]
 pub(crate) struct File {
     path: PathBuf,
@@ -26,7 +26,7 @@ impl File {
         File { path }
     }
 
-    /// A pcap file of raw IP packets.
+    /// Writes a pcap file of raw IP packets.
     pub(crate) fn pcap(packets: impl IntoIterator<Item = Vec<u8>>) -> File {
         let mut file = Vec::new();
         for word in [0xa1b2_c3d4_u32, 0x0004_0002, 0, 0, 262_144, 101] {
@@ -41,7 +41,7 @@ impl File {
         File::of(&file)
     }
 
-    /// The same packets as pcapng, big-endian, with times in microseconds.
+    /// Converts a pcap file to big-endian pcapng with timestamps in microseconds.
     pub(crate) fn pcapng_of(pcap: &[u8]) -> File {
         let word = |at: usize| u32::from_le_bytes(pcap[at..at + 4].try_into().expect("4 bytes"));
         let mut file = Vec::new();
@@ -60,21 +60,21 @@ impl File {
     }
 
     pub(crate) fn path(&self) -> &str {
-        self.path.to_str().expect("text")
+        self.path.to_str().expect("a string")
     }
 
     pub(crate) fn length(&self) -> usize {
-        std::fs::metadata(&self.path).expect("there").len() as usize
+        std::fs::metadata(&self.path).expect("the file exists").len() as usize
     }
 
     pub(crate) fn truncate(&mut self, length: usize) {
-        let content = std::fs::read(&self.path).expect("there");
+        let content = std::fs::read(&self.path).expect("the file exists");
         std::fs::write(&self.path, &content[..length]).expect("written");
     }
 
-    /// As a capture with a limit for packets leaves it; the file has one packet.
+    /// Truncates the only packet of the file by `by` bytes, as a capture's snapshot length does.
     pub(crate) fn shorten_last_packet(&mut self, by: usize) {
-        let mut content = std::fs::read(&self.path).expect("there");
+        let mut content = std::fs::read(&self.path).expect("the file exists");
         let kept = content.len() - 40 - by;
         content[32..36].copy_from_slice(&(kept as u32).to_le_bytes());
         content.truncate(40 + kept);
@@ -99,7 +99,7 @@ fn block(file: &mut Vec<u8>, kind: u32, fields: &[u32], data: &[u8]) {
     file.extend(length.to_be_bytes());
 }
 
-/// A packet with one multicast.
+/// Returns a JGroups packet with one multicast.
 pub(crate) fn multicast(cluster: &str, payload: &[u8]) -> Vec<u8> {
     let cluster = Some(Bytes::copy_from_slice(cluster.as_bytes()));
     let message = Message {
@@ -112,7 +112,7 @@ pub(crate) fn multicast(cluster: &str, payload: &[u8]) -> Vec<u8> {
     Frame { version: Version::CURRENT, multicast: true, body }.to_bytes().to_vec()
 }
 
-/// A packet with its length in front.
+/// Prefixes a packet with its length.
 pub(crate) fn frame(packet: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_frame_length(packet.len(), &mut bytes);
@@ -120,7 +120,7 @@ pub(crate) fn frame(packet: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A handshake and frames.
+/// Returns a TCP stream: the handshake and one frame for each packet.
 pub(crate) fn stream(packets: &[Vec<u8>]) -> Vec<u8> {
     let peer = IpAddress::from(SocketAddr::from(([10, 0, 0, 1], 7800)));
     let mut bytes = Handshake { version: Version::CURRENT, peer }.to_bytes().to_vec();
@@ -128,7 +128,7 @@ pub(crate) fn stream(packets: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// A UDP header and its payload.
+/// Returns a UDP header followed by the payload.
 pub(crate) fn udp(from: u16, to: u16, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for word in [from, to, 8 + payload.len() as u16, 0] {
@@ -138,14 +138,14 @@ pub(crate) fn udp(from: u16, to: u16, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// An IPv4 packet from 10.0.0.1:1000.
+/// Returns an IPv4 UDP packet from 10.0.0.1:1000.
 pub(crate) fn datagram(to: &str, payload: &[u8]) -> Vec<u8> {
     let to: SocketAddr = to.parse().expect("an address");
     let SocketAddr::V4(to) = to else { panic!("IPv4") };
     ipv4(17, to.ip().octets(), &udp(1000, to.port(), payload))
 }
 
-/// A segment from 10.0.0.1:1000 to 10.0.0.2:2000. Flags: S, A, F.
+/// Returns a TCP segment from 10.0.0.1:1000 to 10.0.0.2:2000. `flags` may contain S, A and F.
 pub(crate) fn segment(seq: u32, flags: &str, payload: &[u8]) -> Vec<u8> {
     tcp(2000, seq, flags, payload)
 }
@@ -171,7 +171,7 @@ fn ipv4(protocol: u8, to: [u8; 4], payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A fragment of a UDP datagram between two IPv6 addresses.
+/// Returns an IPv6 fragment of a UDP datagram.
 pub(crate) fn fragment6(id: u32, offset: u16, more: bool, data: &[u8]) -> Vec<u8> {
     assert_eq!(offset % 8, 0, "fragments begin at multiples of 8");
     let mut bytes = vec![0x60, 0, 0, 0];

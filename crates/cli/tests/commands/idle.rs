@@ -1,33 +1,33 @@
-//! What three idle members cost the machine.
+//! CPU usage of three idle members.
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc};
+use common::{Net, Proc, TIMEOUT};
 use std::time::{Duration, Instant};
 
-/// Of one core, for each member.
+/// Maximum fraction of one core for each member.
 const SHARE: f64 = 0.002;
 
-/// CPU time that a process has used, in clock ticks of 10 ms; `None` where the system does not tell.
+/// Returns the CPU time of a process in clock ticks of 10 ms, or `None` if /proc is unavailable.
 fn ticks(p: &Proc) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", p.id())).ok()?;
-    // The name, in parentheses, may hold anything; the fields after it are numbers.
+    // The parenthesised name may contain any character, so parsing starts after it.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
 }
 
-/// Twenty seconds by default, of which four ticks are allowed; `RGROUPS_IDLE_SECONDS` measures longer.
+/// Measures for 20 s by default, which allows four ticks. `RGROUPS_IDLE_SECONDS` sets the duration.
 fn idle_members_sleep(net: &Net) {
     let seconds = std::env::var("RGROUPS_IDLE_SECONDS").ok().and_then(|s| s.parse().ok());
-    let how_long = Duration::from_secs(seconds.unwrap_or(20));
+    let duration = Duration::from_secs(seconds.unwrap_or(20));
     let mut members: Vec<Proc> =
         ["A", "B", "C"].iter().map(|name| net.start("chat", name, &[])).collect();
     for m in &mut members {
-        m.find(PATIENCE, |v| v["members"].as_array().is_some_and(|m| m.len() == 3));
+        m.find(TIMEOUT, |v| v["members"].as_array().is_some_and(|m| m.len() == 3));
     }
     let before: Vec<_> = members.iter().map(ticks).collect();
     let began = Instant::now();
-    std::thread::sleep(how_long);
+    std::thread::sleep(duration);
     let took = began.elapsed().as_secs_f64();
     for (m, before) in members.iter().zip(before) {
         let (Some(before), Some(after)) = (before, ticks(m)) else {
@@ -41,11 +41,11 @@ fn idle_members_sleep(net: &Net) {
 }
 
 #[test]
-fn udp_three_idle_members_use_next_to_no_processor() {
+fn udp_idle_members_use_almost_no_cpu() {
     idle_members_sleep(&Net::udp());
 }
 
 #[test]
-fn tcp_three_idle_members_use_next_to_no_processor() {
+fn tcp_idle_members_use_almost_no_cpu() {
     idle_members_sleep(&Net::tcp());
 }

@@ -1,16 +1,16 @@
-//! What a member says of its join.
+//! Log output of a joining member.
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc};
+use common::{Net, Proc, TIMEOUT};
 
 #[test]
-fn a_first_member_says_whom_it_looked_for() {
+fn founded_event_describes_discovery() {
     let net = Net::tcp();
     let mut args = vec!["view", "demo", "-n", "A"];
     args.extend(net.options());
-    let view = Proc::start_in(&args, &[("RGROUPS_LOG", "info")]).end(PATIENCE);
+    let view = Proc::start_in(&args, &[("RGROUPS_LOG", "info")]).end(TIMEOUT);
     assert_eq!(view.code, Some(0), "{}", view.stderr);
     let note = view.stderr.lines().find(|l| l.contains("RG0302")).expect(&view.stderr);
-    assert!(note.contains("asked at 127.0.0.1:") && note.contains("nobody answered"), "{note}");
+    assert!(note.contains("asked at 127.0.0.1:") && note.contains("no response"), "{note}");
 }

@@ -1,13 +1,13 @@
-//! `lock`: commands that run one at a time, whatever becomes of those who run them.
+//! `lock`: commands run under mutual exclusion, even when holders fail.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::{Ended, Net, Proc, TIMEOUT};
 use serde_json::Value;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Says its token, and goes on until it reads a line, which is its exit code.
+/// A script that prints its fencing token, then reads its exit code from standard input.
 const HOLDS: &str = r#"echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\"}"
     read code; exit "$code""#;
 
@@ -27,25 +27,25 @@ fn runs(net: &Net, name: &str, more: &[&str], script: &str) -> Proc {
     lock(net, name, &[&["run", "l"], more].concat(), &["sh", "-c", script])
 }
 
-/// A member that is in the group and nothing else.
+/// Starts a member that joins the group and does not use the lock.
 fn bystander(net: &Net) -> Proc {
     let mut args = vec!["--json", "leader", "shared", "-n", "K"];
     args.extend(net.options());
     let mut p = Proc::start(&args);
-    p.find(PATIENCE, |v| v["type"] == "leader");
+    p.find(TIMEOUT, |v| v["type"] == "leader");
     p
 }
 
 fn token(p: &mut Proc) -> u64 {
-    let (_, v) = p.find(PATIENCE * 2, |v| v["lock"] == "l");
+    let (_, v) = p.find(TIMEOUT * 2, |v| v["lock"] == "l");
     v["token"].as_u64().unwrap_or_else(|| panic!("{v}"))
 }
 
-/// What `lock show` says when so many wait.
+/// Polls `lock show` until it reports `waiting` waiters, and returns that status.
 fn shown(net: &Net, waiting: u64) -> Value {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
-        let ended = lock(net, "S", &["show", "l", "--members", "2"], &[]).end(PATIENCE * 2);
+        let ended = lock(net, "S", &["show", "l", "--members", "2"], &[]).end(TIMEOUT * 2);
         assert_eq!(ended.code, Some(0), "{ended:?}");
         let status = ended.object("lock");
         if status["waiting"] == waiting {
@@ -61,7 +61,7 @@ fn error(ended: &Ended) -> String {
     object["error"]["message"].as_str().expect("a text").to_owned()
 }
 
-fn in_turn(net: &Net) {
+fn run_in_sequence(net: &Net) {
     let mut a = runs(net, "A", &[], HOLDS);
     let first = token(&mut a);
     let mut b = runs(net, "B", &["--members", "2"], HOLDS);
@@ -69,28 +69,28 @@ fn in_turn(net: &Net) {
     let holder = &status["holders"][0];
     assert_eq!((holder["member"].as_str(), holder["token"].as_u64()), (Some("A"), Some(first)));
     assert!(holder["held_ms"].is_u64() && holder["at_least"] == false, "{status}");
-    assert_eq!(b.lines(), [""; 0], "it waits");
+    assert_eq!(b.lines(), [""; 0], "B must wait");
     a.write("7");
-    let ended = a.end(PATIENCE);
+    let ended = a.end(TIMEOUT);
     assert_eq!(ended.code, Some(7), "{ended:?}");
     assert!(token(&mut b) > first);
     b.write("0");
-    let ended = b.end(PATIENCE);
+    let ended = b.end(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{ended:?}");
 }
 
 #[test]
-fn two_commands_run_one_after_the_other_and_the_second_has_a_higher_token_over_udp() {
-    in_turn(&Net::udp());
+fn udp_commands_run_in_sequence_with_increasing_tokens() {
+    run_in_sequence(&Net::udp());
 }
 
 #[test]
-fn two_commands_run_one_after_the_other_and_the_second_has_a_higher_token_over_tcp() {
-    in_turn(&Net::tcp());
+fn tcp_commands_run_in_sequence_with_increasing_tokens() {
+    run_in_sequence(&Net::tcp());
 }
 
 #[test]
-fn who_waits_has_the_lock_of_one_that_is_killed() {
+fn waiter_acquires_the_lock_of_a_killed_holder() {
     let net = Net::tcp();
     let mut a = runs(&net, "A", &[], HOLDS);
     let first = token(&mut a);
@@ -99,65 +99,68 @@ fn who_waits_has_the_lock_of_one_that_is_killed() {
     a.kill();
     assert!(token(&mut b) > first);
     b.write("0");
-    assert_eq!(b.end(PATIENCE).code, Some(0));
+    assert_eq!(b.end(TIMEOUT).code, Some(0));
 }
 
 #[test]
-fn who_does_not_wait_is_told_who_has_it_and_the_command_does_not_run() {
+fn failed_acquire_names_the_holder_and_runs_nothing() {
     let net = Net::tcp();
     let mut a = runs(&net, "A", &[], HOLDS);
     let token = token(&mut a);
     for how in [&["--try"][..], &["--wait", "4s"]] {
         let more = [how, &["--members", "2"]].concat();
-        let ended = runs(&net, "B", &more, "echo '{\"ran\": 1}'").end(PATIENCE * 2);
+        let ended = runs(&net, "B", &more, "echo '{\"ran\": 1}'").end(TIMEOUT * 2);
         assert_eq!(ended.code, Some(121), "{ended:?}");
-        let said = error(&ended);
-        assert!(said.contains("lock l was not to be had"), "{said}");
-        assert!(said.contains("held by A for ") && said.contains(&token.to_string()), "{said}");
-        assert_eq!(ended.stdout.len(), 1, "nothing ran: {ended:?}");
-        // Who waits for long is told for whom.
-        let told = ended.stderr.contains("waiting for lock l: held by A for ");
-        assert_eq!(told, how[0] == "--wait", "{ended:?}");
+        let printed = error(&ended);
+        assert!(printed.contains("could not acquire lock l"), "{printed}");
+        assert!(
+            printed.contains("held by A for ") && printed.contains(&token.to_string()),
+            "{printed}"
+        );
+        assert_eq!(ended.stdout.len(), 1, "the command must not run: {ended:?}");
+        // A long wait reports the holder.
+        let reported = ended.stderr.contains("waiting for lock l: held by A for ");
+        assert_eq!(reported, how[0] == "--wait", "{ended:?}");
     }
     a.write("0");
-    assert_eq!(a.end(PATIENCE).code, Some(0));
+    assert_eq!(a.end(TIMEOUT).code, Some(0));
 }
 
 #[test]
-fn a_command_whose_lock_is_lost_is_stopped_with_all_that_it_has_started() {
+fn lost_lock_kills_the_process_group() {
     let net = Net::tcp();
     let quick: Vec<&str> = "-DFD_ALL3.interval=300ms -DFD_ALL3.timeout=1500ms \
         -DVERIFY_SUSPECT2.timeout=300ms -DMERGE3.min_interval=500ms -DMERGE3.max_interval=1s"
         .split_whitespace()
         .collect();
     let with = |more: &[&'static str]| [more, &quick].concat();
-    // It does not heed SIGTERM, nor does what it starts.
-    let deaf = r#"trap "" TERM; echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\",
+    // The script and its children ignore SIGTERM.
+    let ignores_sigterm = r#"trap "" TERM; echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\",
         \"pid\": $$}" | tr -d '\n'; echo; sleep 300; true"#;
-    let mut a = runs(&net, "A", &with(&["--grace", "500ms"]), deaf);
-    let (_, said) = a.find(PATIENCE, |v| v["lock"] == "l");
-    let group = format!("-{}", said["pid"]);
-    let runs_on = || {
-        let asked = Command::new("kill").args(["-s", "0", "--", &group]).output();
-        asked.expect("kill is there").status.success()
+    let mut a = runs(&net, "A", &with(&["--grace", "500ms"]), ignores_sigterm);
+    let (_, printed) = a.find(TIMEOUT, |v| v["lock"] == "l");
+    let group = format!("-{}", printed["pid"]);
+    let is_running = || {
+        let probe = Command::new("kill").args(["-s", "0", "--", &group]).output();
+        probe.expect("kill is installed").status.success()
     };
     let mut b = runs(&net, "B", &with(&["--members", "2"]), HOLDS);
-    // Who asks first is next, and that is not who was started first.
+    // Waiters are queued in request order, which may differ from the order of process starts.
     shown(&net, 1);
     let mut c = runs(&net, "C", &with(&["--members", "3"]), HOLDS);
     shown(&net, 2);
     a.signal("STOP");
     token(&mut b);
-    assert!(runs_on(), "nobody has told it");
+    assert!(is_running(), "the command runs on while A is paused");
     a.signal("CONT");
-    let ended = a.end(PATIENCE * 2);
+    let ended = a.end(TIMEOUT * 2);
     assert_eq!(ended.code, Some(122), "{ended:?}");
-    let said = error(&ended);
-    assert!(said.contains("lock l was lost: ") && said.contains("was killed"), "{said}");
-    assert!(said.contains("now held by B for "), "{said}");
-    let end = Instant::now() + PATIENCE;
-    while runs_on() {
-        assert!(Instant::now() < end, "something of it runs on");
+    let printed = error(&ended);
+    assert!(printed.contains("lock l was lost: ") && printed.contains("was killed"), "{printed}");
+    assert!(printed.contains("now held by B for "), "{printed}");
+    let end = Instant::now() + TIMEOUT;
+    while is_running() {
+        assert!(Instant::now() < end, "the process group is still running");
         std::thread::sleep(Duration::from_millis(10));
     }
     b.write("0");
@@ -165,48 +168,48 @@ fn a_command_whose_lock_is_lost_is_stopped_with_all_that_it_has_started() {
 }
 
 #[test]
-fn a_signal_is_passed_on_and_the_lock_is_given_back() {
+fn signal_is_forwarded_and_the_lock_is_released() {
     let net = Net::tcp();
     let _member = bystander(&net);
     let mut a = runs(&net, "A", &["--members", "2"], HOLDS);
     token(&mut a);
     a.signal("TERM");
-    let ended = a.end(PATIENCE);
+    let ended = a.end(TIMEOUT);
     assert_eq!(ended.code, Some(143), "{ended:?}");
-    let ended = runs(&net, "B", &["--try", "--members", "2"], "exit 3").end(PATIENCE);
+    let ended = runs(&net, "B", &["--try", "--members", "2"], "exit 3").end(TIMEOUT);
     assert_eq!(ended.code, Some(3), "{ended:?}");
 }
 
 #[test]
-fn what_cannot_run_or_connect_has_codes_of_its_own() {
+fn spawn_and_connect_failures_have_distinct_exit_codes() {
     let net = Net::tcp();
     let code = |words: &[&str], command: &[&str]| {
-        let ended = lock(&net, "A", words, command).end(PATIENCE);
+        let ended = lock(&net, "A", words, command).end(TIMEOUT);
         (ended.code, ended.stderr)
     };
-    let (not_there, said) = code(&["run", "l"], &["no-such-program-anywhere"]);
-    assert_eq!(not_there, Some(127), "{said}");
+    let (not_found, printed) = code(&["run", "l"], &["no-such-program-anywhere"]);
+    assert_eq!(not_found, Some(127), "{printed}");
     assert_eq!(code(&["run", "l"], &["/"]).0, Some(126));
     assert_eq!(code(&["run", "l"], &[]).0, Some(2), "no command");
     assert_eq!(code(&["run", "l", "--try", "--wait", "1s"], &["true"]).0, Some(2));
-    let nobody = &["run", "l", "-DGMS.must_join_timeout=1s"];
-    let (not_connected, said) = code(nobody, &["true"]);
-    assert_eq!(not_connected, Some(123), "{said}");
+    let no_group = &["run", "l", "-DGMS.must_join_timeout=1s"];
+    let (not_connected, printed) = code(no_group, &["true"]);
+    assert_eq!(not_connected, Some(123), "{printed}");
     let too_few = &["run", "l", "--members", "2", "--timeout", "2s"];
     assert_eq!(code(too_few, &["true"]).0, Some(123));
 }
 
 #[test]
-fn people_read_who_has_it() {
+fn show_prints_the_holder_as_text() {
     let net = Net::udp();
     let mut a = runs(&net, "A", &[], HOLDS);
     let token = token(&mut a);
     let mut args = vec!["lock", "show", "l", "--members", "2", "-n", "S"];
     args.extend(net.options());
-    let ended = Proc::start(&args).end(PATIENCE);
+    let ended = Proc::start(&args).end(TIMEOUT);
     let line = &ended.stdout[0];
     assert!(line.starts_with("l: held by A for "), "{line}");
     assert!(line.ends_with(&format!(" s (token {token}), 0 waiting")), "{line}");
     args[2] = "other";
-    assert_eq!(Proc::start(&args).end(PATIENCE).stdout, ["other: free"]);
+    assert_eq!(Proc::start(&args).end(TIMEOUT).stdout, ["other: free"]);
 }

@@ -1,13 +1,13 @@
-//! `map`: what one member puts another reads, and whoever watches sees it.
+//! `map`: a member's changes are visible to readers and watchers.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE};
+use common::{Ended, Net, TIMEOUT};
 use serde_json::{Value, json};
 
 fn run(net: &Net, words: &[&str]) -> Ended {
     let members = ["--members", "2"];
-    net.start("map", "A", &[words, &members].concat()).end(PATIENCE * 2)
+    net.start("map", "A", &[words, &members].concat()).end(TIMEOUT * 2)
 }
 
 fn of_type(ended: &Ended, kind: &str) -> Vec<Value> {
@@ -16,11 +16,11 @@ fn of_type(ended: &Ended, kind: &str) -> Vec<Value> {
 
 fn shared(net: &Net) {
     let mut watching = net.start("map", "W", &["watch"]);
-    watching.find(PATIENCE, |v| v["type"] == "watching");
+    watching.find(TIMEOUT, |v| v["type"] == "watching");
 
     assert_eq!(run(net, &["put", "colour", "blue"]).code, Some(0));
     assert_eq!(run(net, &["put", "int:1", "long:2"]).code, Some(0));
-    watching.find(PATIENCE, |v| v["type"] == "set" && v["key"] == "colour" && v["value"] == "blue");
+    watching.find(TIMEOUT, |v| v["type"] == "set" && v["key"] == "colour" && v["value"] == "blue");
 
     let got = run(net, &["get", "colour"]);
     assert_eq!((got.code, &of_type(&got, "value")[0]["value"]), (Some(0), &json!("blue")));
@@ -33,7 +33,7 @@ fn shared(net: &Net) {
 
     let deleted = run(net, &["del", "colour"]);
     assert_eq!((deleted.code, &of_type(&deleted, "value")[0]["value"]), (Some(0), &json!("blue")));
-    watching.find(PATIENCE, |v| v["type"] == "removed" && v["key"] == "colour");
+    watching.find(TIMEOUT, |v| v["type"] == "removed" && v["key"] == "colour");
 }
 
 #[test]
@@ -47,11 +47,11 @@ fn members_share_a_map_over_tcp() {
 }
 
 #[test]
-fn what_is_no_key_is_wrong_usage() {
+fn invalid_map_arguments_are_rejected() {
     let net = Net::udp();
     for words in [&["get"][..], &["put", "k"], &["get", "int:x"], &["list", "k"]] {
-        assert_eq!(net.start("map", "A", words).end(PATIENCE).code, Some(2), "{words:?}");
+        assert_eq!(net.start("map", "A", words).end(TIMEOUT).code, Some(2), "{words:?}");
     }
-    let null = net.start("map", "A", &["put", "k", "null:"]).end(PATIENCE);
+    let null = net.start("map", "A", &["put", "k", "null:"]).end(TIMEOUT);
     assert_eq!(null.code, Some(1), "{null:?}");
 }

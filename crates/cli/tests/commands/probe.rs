@@ -1,37 +1,37 @@
-//! Members answer questions: those of `probe`, and those of JGroups' own Probe.
+//! Members respond to diagnostics requests from `probe` and from JGroups' Probe.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc, run};
+use common::{Ended, Net, Proc, TIMEOUT, run};
 use serde_json::Value;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
 
-/// A port for questions that no other test uses.
+/// Returns a diagnostics port that no other test uses.
 fn port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     30_000 + (std::process::id() % 100) as u16 * 20 + NEXT.fetch_add(2, Ordering::Relaxed)
 }
 
-/// A member that answers at this port, and has joined.
+/// Starts a member with diagnostics on `port`, and waits until it has joined.
 fn member(net: &Net, name: &str, port: u16, more: &[&str]) -> Proc {
     let transport = net.transport.to_uppercase();
-    let set = |what: &str| format!("-D{transport}.diag.{what}");
+    let set = |setting: &str| format!("-D{transport}.diag.{setting}");
     let mut args = vec![set("enabled=true"), set(&format!("port={port}"))];
     args.extend(more.iter().map(|m| set(m)));
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let mut member = net.start("chat", name, &args);
-    member.find(PATIENCE, |v| v["type"] == "view");
+    member.find(TIMEOUT, |v| v["type"] == "view");
     member
 }
 
-/// Asks until somebody answers: a datagram may be lost on a loaded machine.
+/// Repeats the probe until a member responds, because a loaded machine may drop a datagram.
 fn probe(port: u16, args: &[&str]) -> Ended {
     let port = port.to_string();
     let all = [&["--json", "probe", "--bind", "127.0.0.1", "--port", &port], args].concat();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let ended = run(&all);
         if ended.code == Some(0) || Instant::now() >= end {
@@ -41,19 +41,19 @@ fn probe(port: u16, args: &[&str]) -> Ended {
 }
 
 #[test]
-fn a_member_tells_its_view_and_settings_over_multicast() {
+fn member_reports_view_and_settings_over_multicast() {
     let (net, port) = (Net::udp(), port());
     let _a = member(&net, "A", port, &[]);
-    let asked =
+    let probed =
         probe(port, &["jmx=GMS.view,is_coord", "jmx=UDP.mcast_port", "member-addrs", "ops"]);
-    let answer = asked.object("member");
-    assert_eq!((&answer["name"], &answer["cluster"]), (&"A".into(), &"demo".into()));
-    assert!(answer["version"].as_str().is_some_and(|v| v.starts_with("5.5.6 (rgroups")));
-    let entries = &answer["entries"];
-    let gms = entries["GMS"].as_str().expect("text");
+    let response = probed.object("member");
+    assert_eq!((&response["name"], &response["cluster"]), (&"A".into(), &"demo".into()));
+    assert!(response["version"].as_str().is_some_and(|v| v.starts_with("5.5.6 (rgroups")));
+    let entries = &response["entries"];
+    let gms = entries["GMS"].as_str().expect("a string");
     assert!(gms.starts_with("{is_coord=true, view=[A|0] (1) [A], view_ack"), "{gms}");
     assert!(entries["UDP"].as_str().is_some_and(|v| v.starts_with("{mcast_port=")), "{entries}");
-    assert_eq!(entries["member-addrs"], answer["physical"]);
+    assert_eq!(entries["member-addrs"], response["physical"]);
     assert!(entries["ops"].as_str().is_some_and(|v| v.contains("MFC.printCredits()")), "{entries}");
 }
 
@@ -73,14 +73,14 @@ fn operations_and_digests_are_printed() {
 }
 
 #[test]
-fn over_tcp_one_member_leads_to_all() {
+fn tcp_probe_discovers_all_members_from_one() {
     let (net, port) = (Net::udp(), port());
     let _a = member(&net, "A", port, &["enable_udp=false", "enable_tcp=true"]);
     let _b = member(&net, "B", port, &["enable_udp=false", "enable_tcp=true"]);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let names = loop {
-        let asked = probe(port, &["--tcp", "--port-range", "1", "--timeout", "5s", "jmx=GMS"]);
-        let members = asked.objects().into_iter().filter(|o| o["type"] == "member");
+        let probed = probe(port, &["--tcp", "--port-range", "1", "--timeout", "5s", "jmx=GMS"]);
+        let members = probed.objects().into_iter().filter(|o| o["type"] == "member");
         let names: Vec<Value> = members.map(|o| o["name"].clone()).collect();
         if names.len() == 2 || Instant::now() >= end {
             break names;
@@ -90,20 +90,20 @@ fn over_tcp_one_member_leads_to_all() {
 }
 
 #[test]
-fn who_does_not_know_the_passcode_gets_no_answer_and_nobody_gets_the_passcode() {
+fn passcode_is_required_and_never_revealed() {
     let (net, port) = (Net::udp(), port());
     let _a = member(&net, "A", port, &["passcode=open-sesame"]);
-    let told = probe(port, &["--passcode", "open-sesame", "jmx", "props"]);
-    assert_eq!(told.object("summary")["answers"], 1);
-    assert!(told.stdout.concat().contains("diag.passcode=(secret)"));
-    assert!(!told.stdout.concat().contains("open-sesame"));
+    let accepted = probe(port, &["--passcode", "open-sesame", "jmx", "props"]);
+    assert_eq!(accepted.object("summary")["answers"], 1);
+    assert!(accepted.stdout.concat().contains("diag.passcode=(secret)"));
+    assert!(!accepted.stdout.concat().contains("open-sesame"));
     let p = port.to_string();
     let refused = ["--json", "probe", "--bind", "127.0.0.1", "--port", &p, "--passcode", "wrong"];
     assert_eq!(run(&refused).code, Some(4));
 }
 
 #[test]
-fn only_the_cluster_that_is_meant_answers() {
+fn only_the_matching_cluster_responds() {
     let (net, port) = (Net::udp(), port());
     let _a = member(&net, "A", port, &[]);
     assert_eq!(probe(port, &["--cluster", "de*"]).object("member")["name"], "A");
@@ -113,11 +113,11 @@ fn only_the_cluster_that_is_meant_answers() {
 }
 
 #[test]
-fn nobody_answers_unless_told_to() {
+fn diagnostics_are_disabled_by_default() {
     let (net, port) = (Net::udp(), port());
     let p = format!("-DUDP.diag.port={port}");
     let mut a = net.start("chat", "A", &[&p, "-DUDP.diag.enable_tcp=true"]);
-    a.find(PATIENCE, |v| v["type"] == "view");
+    a.find(TIMEOUT, |v| v["type"] == "view");
     let p = port.to_string();
     for how in [&["--bind", "127.0.0.1"][..], &["--tcp", "--port-range", "0"]] {
         let ended = run(&[&["probe", "--port", &p], how].concat());
@@ -127,7 +127,7 @@ fn nobody_answers_unless_told_to() {
 }
 
 #[test]
-fn names_in_answers_cannot_steer_a_terminal() {
+fn names_in_probe_responses_are_escaped() {
     let (net, port) = (Net::udp(), port());
     let _a = member(&net, "evil\x1b[2J", port, &[]);
     probe(port, &[]);
@@ -137,7 +137,7 @@ fn names_in_answers_cannot_steer_a_terminal() {
     assert!(text.contains("evil\\") && !text.contains('\x1b'), "{text}");
 }
 
-/// A Java process that is killed at the end.
+/// A Java process that is killed when dropped.
 struct Java(Child);
 
 impl Drop for Java {
@@ -154,7 +154,7 @@ fn java(class_path: &str) -> Command {
 }
 
 #[test]
-fn java_members_are_shown_too_and_the_probe_of_jgroups_shows_ours() {
+fn probe_interoperates_with_jgroups() {
     let Ok(class_path) = std::env::var("RGROUPS_JGROUPS_CP") else {
         println!("skipped: RGROUPS_JGROUPS_CP is not set");
         return;
@@ -183,11 +183,11 @@ fn java_members_are_shown_too_and_the_probe_of_jgroups_shows_ours() {
     let net = Net::udp();
     let _a = member(&net, "ferris", port, &[]);
 
-    // Ours finds both.
-    let end = Instant::now() + 2 * PATIENCE;
+    // `rgroups probe` finds both members.
+    let end = Instant::now() + 2 * TIMEOUT;
     let names = loop {
-        let asked = probe(port, &["--timeout", "2s", "jmx=GMS.view", "member-addrs"]);
-        let members = asked.objects().into_iter().filter(|o| o["type"] == "member");
+        let probed = probe(port, &["--timeout", "2s", "jmx=GMS.view", "member-addrs"]);
+        let members = probed.objects().into_iter().filter(|o| o["type"] == "member");
         let names: Vec<(Value, Value)> =
             members.map(|o| (o["name"].clone(), o["version"].clone())).collect();
         if names.len() == 2 || Instant::now() >= end {
@@ -199,7 +199,7 @@ fn java_members_are_shown_too_and_the_probe_of_jgroups_shows_ours() {
     assert!(names[0].1.as_str().is_some_and(|v| v.contains("java")), "{names:?}");
     assert_eq!(names[1].0, "ferris");
 
-    // JGroups' own finds ours.
+    // JGroups' Probe finds the rgroups member.
     let port = port.to_string();
     let args = ["-bind_addr", "127.0.0.1", "-port", &port, "-timeout", "4000", "jmx=GMS.view"];
     let out = java(&class_path).arg("org.jgroups.tests.Probe").args(args).output();

@@ -1,11 +1,11 @@
-//! `serve` and `request`: a program answers calls, and every member has a row.
+//! `serve` and `request`: a program handles RPCs, and the output has a result row for each member.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::{Ended, Net, Proc, TIMEOUT};
 use serde_json::Value;
 
-/// The rows of a request, by member.
+/// Returns the result rows of a request with their member names.
 fn rows(ended: &Ended) -> Vec<(String, Value)> {
     let objects = ended.objects();
     let rows = objects.iter().filter(|o| o["type"] == "row");
@@ -14,25 +14,25 @@ fn rows(ended: &Ended) -> Vec<(String, Value)> {
 
 fn serving(net: &Net, name: &str, view: &[&str], more: &[&str]) -> Proc {
     let mut p = net.start("serve", name, more);
-    p.view(PATIENCE, view);
+    p.view(TIMEOUT, view);
     p
 }
 
 fn request(net: &Net, more: &[&str]) -> Ended {
-    net.start("request", "A", more).end(PATIENCE * 2)
+    net.start("request", "A", more).end(TIMEOUT * 2)
 }
 
-fn answered(net: &Net) {
+fn serve_and_request(net: &Net) {
     let mut b = serving(net, "B", &["B"], &["greet", "--", "echo", "hello from B to"]);
     let _c = serving(net, "C", &["B", "C"], &["greet", "--", "sh", "-c", "echo no >&2; exit 3"]);
-    b.view(PATIENCE, &["B", "C"]);
+    b.view(TIMEOUT, &["B", "C"]);
 
     let all = request(net, &["greet", "you", "--members", "3"]);
     assert_eq!(all.code, Some(5), "{all:?}");
     let mut of_all = rows(&all);
     of_all.sort_by(|a, b| a.0.cmp(&b.0));
-    let [(first, answer), (second, failure)] = &of_all[..] else { panic!("two rows: {all:?}") };
-    assert_eq!((first.as_str(), &answer["value"]), ("B", &"hello from B to you".into()));
+    let [(first, reply), (second, failure)] = &of_all[..] else { panic!("two rows: {all:?}") };
+    assert_eq!((first.as_str(), &reply["value"]), ("B", &"hello from B to you".into()));
     assert_eq!((second.as_str(), &failure["error"]["message"]), ("C", &"no".into()));
     assert_eq!(failure["error"]["code"], "RG0807");
 
@@ -40,8 +40,8 @@ fn answered(net: &Net) {
     assert_eq!(one.code, Some(0), "{one:?}");
     let [(name, row)] = &rows(&one)[..] else { panic!("one row: {one:?}") };
     assert_eq!((name.as_str(), &row["value"]), ("B", &"hello from B to you 7".into()));
-    let told = "hello from B to you 7";
-    b.find(PATIENCE, |v| v["type"] == "served" && v["value"] == told);
+    let expected = "hello from B to you 7";
+    b.find(TIMEOUT, |v| v["type"] == "served" && v["value"] == expected);
 
     let unknown = request(net, &["absent", "--to", "B", "--members", "3"]);
     assert_eq!(unknown.code, Some(5), "{unknown:?}");
@@ -49,17 +49,17 @@ fn answered(net: &Net) {
 }
 
 #[test]
-fn a_program_answers_and_every_member_has_a_row_over_udp() {
-    answered(&Net::udp());
+fn request_reports_each_members_reply_over_udp() {
+    serve_and_request(&Net::udp());
 }
 
 #[test]
-fn a_program_answers_and_every_member_has_a_row_over_tcp() {
-    answered(&Net::tcp());
+fn request_reports_each_members_reply_over_tcp() {
+    serve_and_request(&Net::tcp());
 }
 
 #[test]
-fn a_value_that_its_type_cannot_have_is_wrong_usage() {
+fn invalid_typed_argument_exits_with_2() {
     let ended = request(&Net::udp(), &["m", "int:x"]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
 }

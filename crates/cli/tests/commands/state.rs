@@ -1,13 +1,13 @@
-//! `state`: a file goes from one process to another.
+//! `state`: transfers a file between two processes.
 
 use crate::common;
 
-use common::{Net, PATIENCE};
+use common::{Net, TIMEOUT};
 use std::path::PathBuf;
 
 const PROTOCOLS: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];
 
-/// A file of this test that is removed at its end.
+/// A temporary file that is removed when dropped.
 struct File(PathBuf);
 
 impl File {
@@ -26,58 +26,58 @@ impl Drop for File {
     }
 }
 
-fn a_file_is_given_and_fetched(net: &Net, protocol: &str) {
-    let given = File::new(&format!("{}-{protocol}-given", net.transport));
+fn transfer_file(net: &Net, protocol: &str) {
+    let source = File::new(&format!("{}-{protocol}-given", net.transport));
     let fetched = File::new(&format!("{}-{protocol}-fetched", net.transport));
     let with = ["--protocol", protocol];
     let content: Vec<u8> = (0..300_000u32).map(|n| (n >> 3) as u8).collect();
-    std::fs::write(&given.0, &content).expect("written");
+    std::fs::write(&source.0, &content).expect("written");
     let mut put = net.start_words(
         &["state", "put"],
         "A",
-        &[&[given.path(), "--count", "1"], &with[..]].concat(),
+        &[&[source.path(), "--count", "1"], &with[..]].concat(),
     );
-    put.view(PATIENCE, &["A"]);
+    put.view(TIMEOUT, &["A"]);
     let get = net.start_words(&["state", "get"], "B", &[&[fetched.path()], &with[..]].concat());
-    let get = get.end(PATIENCE);
+    let get = get.end(TIMEOUT);
     assert_eq!(get.code, Some(0), "{}", get.stderr);
-    let told = get.object("state");
-    assert_eq!((&told["from"], &told["bytes"]), (&"A".into(), &300_000.into()));
+    let report = get.object("state");
+    assert_eq!((&report["from"], &report["bytes"]), (&"A".into(), &300_000.into()));
     assert!(std::fs::read(&fetched.0).expect("written") == content);
-    let put = put.end(PATIENCE);
+    let put = put.end(TIMEOUT);
     assert_eq!(put.code, Some(0), "{}", put.stderr);
     assert_eq!(put.object("state")["to"], "B");
 }
 
 #[test]
-fn udp_a_file_is_given_and_fetched() {
+fn udp_file_is_transferred_as_state() {
     for protocol in PROTOCOLS {
-        a_file_is_given_and_fetched(&Net::udp(), protocol);
+        transfer_file(&Net::udp(), protocol);
     }
 }
 
 #[test]
-fn tcp_a_file_is_given_and_fetched() {
+fn tcp_file_is_transferred_as_state() {
     for protocol in PROTOCOLS {
-        a_file_is_given_and_fetched(&Net::tcp(), protocol);
+        transfer_file(&Net::tcp(), protocol);
     }
 }
 
 #[test]
-fn without_another_member_there_is_no_state() {
+fn state_get_fails_without_another_member() {
     let file = File::new("none");
-    let get = Net::udp().start_words(&["state", "get"], "A", &[file.path()]).end(PATIENCE);
+    let get = Net::udp().start_words(&["state", "get"], "A", &[file.path()]).end(TIMEOUT);
     assert_eq!(get.code, Some(4), "{}", get.stderr);
     assert!(!file.0.exists());
 }
 
 #[test]
-fn a_member_that_gives_no_state_is_named() {
+fn refusing_state_provider_is_named() {
     let net = Net::udp();
     let file = File::new("refused");
     let mut a = net.start("recv", "A", &[]);
-    a.view(PATIENCE, &["A"]);
-    let get = net.start_words(&["state", "get"], "B", &[file.path()]).end(PATIENCE);
+    a.view(TIMEOUT, &["A"]);
+    let get = net.start_words(&["state", "get"], "B", &[file.path()]).end(TIMEOUT);
     assert_eq!(get.code, Some(4), "{}", get.stderr);
     assert!(get.stderr.contains("error[RG0602]") && get.stderr.contains("A: "), "{}", get.stderr);
 }

@@ -1,12 +1,12 @@
-//! A large state between processes: how much memory it takes, and what happens when its provider is
-//! killed in the middle. `RGROUPS_STATE_BYTES=2000000000` is the full size; without it, a size for
-//! every run.
+//! Transfers a large state between processes, to test memory usage and the loss of the provider
+//! during the transfer. The default size is 100 MB; `RGROUPS_STATE_BYTES=2000000000` is the full
+//! size.
 
 #![cfg(target_os = "linux")]
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::{Ended, Net, Proc, TIMEOUT};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What a process may need beyond what it needed before the transfer.
+/// Maximum growth of a process's memory during the transfer, in bytes.
 const MEMORY: u64 = 64_000_000;
-/// What may stay in buffers on the way until more follows.
+/// Bytes that may remain in intermediate buffers until more data follows.
 const BUFFERED: u64 = 2_000_000;
 
 fn size() -> u64 {
@@ -25,18 +25,18 @@ fn size() -> u64 {
     set.map_or(100_000_000, |n| n.parse().expect("a number of bytes"))
 }
 
-/// Time for a transfer on a machine that is busy.
-fn long() -> Duration {
+/// Returns a transfer timeout that allows for a busy machine.
+fn transfer_timeout() -> Duration {
     Duration::from_secs(90 + size() / 4_000_000)
 }
 
-/// A directory of this test that is removed at its end.
+/// A temporary directory that is removed when dropped.
 struct Dir(PathBuf);
 
 impl Dir {
     fn new(name: &str) -> Dir {
         let dir = std::env::temp_dir().join(format!("rgroups-size-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("made");
+        std::fs::create_dir_all(&dir).expect("created");
         Dir(dir)
     }
 
@@ -51,21 +51,22 @@ impl Drop for Dir {
     }
 }
 
-/// A state in which every eight bytes say where they are, and whose they are.
-fn write(file: &Path, whose: u64) {
-    write_part(File::create(file).expect("made"), whose, size());
+/// Writes a state in which each 8-byte word encodes its index and `provider`.
+fn write(file: &Path, provider: u64) {
+    write_part(File::create(file).expect("created"), provider, size());
 }
 
-fn write_part(to: File, whose: u64, bytes: u64) {
+fn write_part(to: File, provider: u64, bytes: u64) {
     let mut out = BufWriter::with_capacity(1 << 20, to);
     for n in 0..bytes / 8 {
-        out.write_all(&(n ^ whose << 56).to_be_bytes()).expect("written");
+        out.write_all(&(n ^ provider << 56).to_be_bytes()).expect("written");
     }
     out.flush().expect("written");
 }
 
 fn same(a: &Path, b: &Path) -> bool {
-    let open = |p: &Path| BufReader::with_capacity(1 << 20, File::open(p).expect("there"));
+    let open =
+        |p: &Path| BufReader::with_capacity(1 << 20, File::open(p).expect("the file exists"));
     let (mut a, mut b) = (open(a), open(b));
     let (mut x, mut y) = (vec![0u8; 1 << 20], vec![0u8; 1 << 20]);
     loop {
@@ -79,37 +80,37 @@ fn same(a: &Path, b: &Path) -> bool {
     }
 }
 
-/// Anonymous memory of a process, in bytes.
+/// Returns the anonymous resident memory of a process, in bytes.
 fn memory(pid: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|l| l.starts_with("RssAnon:"))?;
     Some(line.split_whitespace().nth(1)?.parse::<u64>().ok()? * 1024)
 }
 
-/// The most memory that a process has, looked at again and again.
-struct Watched {
+/// Samples the memory of a process to find its peak.
+struct MemorySampler {
     stop: Arc<AtomicBool>,
     thread: thread::JoinHandle<u64>,
 }
 
-impl Watched {
-    fn new(pid: u32) -> Watched {
+impl MemorySampler {
+    fn new(pid: u32) -> MemorySampler {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = thread::spawn(move || {
-            let mut most = 0;
+            let mut peak = 0;
             while !stopped.load(Ordering::Acquire) {
-                most = most.max(memory(pid).unwrap_or(0));
+                peak = peak.max(memory(pid).unwrap_or(0));
                 thread::sleep(Duration::from_millis(5));
             }
-            most
+            peak
         });
-        Watched { stop, thread }
+        MemorySampler { stop, thread }
     }
 
-    fn most(self) -> u64 {
+    fn peak(self) -> u64 {
         self.stop.store(true, Ordering::Release);
-        self.thread.join().expect("it watches")
+        self.thread.join().expect("the sampler does not panic")
     }
 }
 
@@ -120,48 +121,48 @@ fn path(p: &Path) -> &str {
 fn put(net: &Net, protocol: &str, name: &str, file: &Path, all: &[&str]) -> Proc {
     let more = [path(file), "--protocol", protocol];
     let mut put = net.start_words(&["state", "put"], name, &more);
-    put.view(PATIENCE, all);
+    put.view(TIMEOUT, all);
     put
 }
 
 fn get(net: &Net, protocol: &str, file: &Path) -> Proc {
-    let within = format!("{}s", long().as_secs());
+    let within = format!("{}s", transfer_timeout().as_secs());
     let more = [path(file), "--protocol", protocol, "--within", &within];
     net.start_words(&["state", "get"], "C", &more)
 }
 
-fn ended_well(ended: &Ended, from: &str) {
+fn assert_received_from(ended: &Ended, from: &str) {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
-    let told = ended.object("state");
-    assert_eq!((&told["from"], &told["bytes"]), (&from.into(), &(size() / 8 * 8).into()));
+    let reported = ended.object("state");
+    assert_eq!((&reported["from"], &reported["bytes"]), (&from.into(), &(size() / 8 * 8).into()));
 }
 
 fn needs_little_memory(protocol: &str) {
     let (net, dir) = (Net::tcp(), Dir::new(&format!("memory-{protocol}")));
-    let (given, fetched) = (dir.file("given"), dir.file("fetched"));
-    write(&given, 1);
+    let (original, fetched) = (dir.file("given"), dir.file("fetched"));
+    write(&original, 1);
     let source = dir.file("source");
     let mut open = pipe(&source);
     let a = put(&net, protocol, "A", &source, &["A"]);
-    let before = memory(a.id()).expect("it runs");
-    let at_a = Watched::new(a.id());
+    let before = memory(a.id()).expect("the process is running");
+    let at_a = MemorySampler::new(a.id());
     let mut c = get(&net, protocol, &fetched);
-    let began = c.find(PATIENCE, |v| v["type"] == "state_begins").0;
-    let before_c = memory(c.id()).expect("it runs");
-    let at_c = Watched::new(c.id());
-    // Only now, or C could be done before it is looked at.
-    let mut state = File::open(&given).expect("there");
+    let began = c.find(TIMEOUT, |v| v["type"] == "state_begins").0;
+    let before_c = memory(c.id()).expect("the process is running");
+    let at_c = MemorySampler::new(c.id());
+    // The state is fed only now, so that C cannot finish before sampling starts.
+    let mut state = File::open(&original).expect("the file exists");
     thread::spawn(move || std::io::copy(&mut state, &mut open));
-    let ended = c.end(long());
+    let ended = c.end(transfer_timeout());
     let took = began.elapsed();
-    let more = [at_a.most().saturating_sub(before), at_c.most().saturating_sub(before_c)];
-    ended_well(&ended, "A");
-    assert!(same(&given, &fetched), "what came is what was given");
+    let more = [at_a.peak().saturating_sub(before), at_c.peak().saturating_sub(before_c)];
+    assert_received_from(&ended, "A");
+    assert!(same(&original, &fetched), "the received state differs");
     let rate = size() as f64 / took.as_secs_f64() / 1e6;
-    let told = ended.objects().iter().filter(|o| o["type"] == "progress").count();
+    let reported = ended.objects().iter().filter(|o| o["type"] == "progress").count();
     println!(
-        "{protocol}: {} bytes in {took:.1?} ({rate:.0} MB/s, progress told {told} times); \
-         provider {} kB, reader {} kB above what they had",
+        "{protocol}: {} bytes in {took:.1?} ({rate:.0} MB/s, {reported} progress reports); \
+         memory growth: provider {} kB, requester {} kB",
         size(),
         more[0] / 1000,
         more[1] / 1000
@@ -170,29 +171,30 @@ fn needs_little_memory(protocol: &str) {
 }
 
 #[test]
-fn a_state_in_parts_needs_little_memory() {
+fn chunked_state_needs_little_memory() {
     needs_little_memory("STATE");
 }
 
 #[test]
-fn a_state_over_a_connection_needs_little_memory() {
+fn socket_state_needs_little_memory() {
     needs_little_memory("STATE_SOCK");
 }
 
-/// A pipe that has nobody at its other end yet, and does not end while this is open.
+/// Creates a FIFO and opens it for reading and writing, so that a reader sees no EOF while the
+/// handle is open.
 fn pipe(at: &Path) -> File {
     let made = std::process::Command::new("mkfifo").arg(at).status();
     assert!(made.is_ok_and(|s| s.success()), "mkfifo");
-    File::options().read(true).write(true).open(at).expect("made")
+    File::options().read(true).write(true).open(at).expect("created")
 }
 
-/// A is killed when so many hundredths of its state have come; B gives its own. A reads from a pipe that
-/// never gets the end of the state, so it cannot be done before the signal.
+/// Kills provider A once `percent` of its state has arrived; B then provides its own state. A reads
+/// from a FIFO that never receives the end of the state, so it cannot finish before the kill.
 fn killed(protocol: &str, percent: u64) {
     let (net, dir) = (Net::tcp(), Dir::new(&format!("killed-{protocol}-{percent}")));
     let (first, second) = (dir.file("first"), dir.file("second"));
     let _open = pipe(&first);
-    let source = File::options().write(true).open(&first).expect("there");
+    let source = File::options().write(true).open(&first).expect("the file exists");
     let fed = thread::spawn(move || write_part(source, 1, size() / 100 * percent + BUFFERED));
     write(&second, 2);
     let mut a = put(&net, protocol, "A", &first, &["A"]);
@@ -200,29 +202,29 @@ fn killed(protocol: &str, percent: u64) {
     let fetched = dir.file("fetched");
     let c = get(&net, protocol, &fetched);
     let part = dir.file("fetched.part");
-    let came = || std::fs::metadata(&part).map_or(0, |m| m.len());
-    let deadline = Instant::now() + long();
-    while came() < size() / 100 * percent || !fed.is_finished() {
-        assert!(Instant::now() < deadline, "only {} bytes have come", came());
+    let received = || std::fs::metadata(&part).map_or(0, |m| m.len());
+    let deadline = Instant::now() + transfer_timeout();
+    while received() < size() / 100 * percent || !fed.is_finished() {
+        assert!(Instant::now() < deadline, "only {} bytes received", received());
         thread::sleep(Duration::from_millis(1));
     }
-    let had = came();
+    let had = received();
     a.kill();
-    let ended = c.end(long());
-    ended_well(&ended, "B");
-    assert!(same(&second, &fetched), "nothing of the first state is in it");
-    println!("{protocol}: A was killed at {had} of {} bytes, B gave the state", size());
+    let ended = c.end(transfer_timeout());
+    assert_received_from(&ended, "B");
+    assert!(same(&second, &fetched), "the file must equal B's state");
+    println!("{protocol}: A was killed at {had} of {} bytes, B provided the state", size());
 }
 
 #[test]
-fn when_the_provider_is_killed_another_one_gives_its_state() {
+fn chunked_state_fails_over_when_provider_is_killed() {
     for percent in [10, 50, 90] {
         killed("STATE", percent);
     }
 }
 
 #[test]
-fn when_the_provider_at_a_connection_is_killed_another_one_gives_its_state() {
+fn socket_state_fails_over_when_provider_is_killed() {
     for percent in [10, 50, 90] {
         killed("STATE_SOCK", percent);
     }

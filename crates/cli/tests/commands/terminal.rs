@@ -1,11 +1,11 @@
-//! What a person at a terminal sees: commands end when told to.
+//! Interactive use: a command exits on a signal while it waits for input.
 #![cfg(unix)]
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// A member alone in its group, with standard input that stays open and silent.
+/// Starts a lone `chat` member whose standard input stays open and empty.
 fn chat(mcast_port: &str) -> Child {
     let mut child = Command::new(env!("CARGO_BIN_EXE_rgroups"))
         .args(["chat", "alone", "-n", "A", "-D", "UDP.bind_addr=127.0.0.1", "-D", mcast_port])
@@ -15,8 +15,8 @@ fn chat(mcast_port: &str) -> Child {
         .spawn()
         .expect("the command starts");
     let mut first = String::new();
-    let out = child.stdout.as_mut().expect("its output is ours");
-    BufReader::new(out).read_line(&mut first).expect("it prints");
+    let out = child.stdout.as_mut().expect("stdout is piped");
+    BufReader::new(out).read_line(&mut first).expect("the command prints its view");
     assert!(first.contains("[A|0]"), "{first}");
     child
 }
@@ -24,7 +24,7 @@ fn chat(mcast_port: &str) -> Child {
 fn ended(child: &mut Child, within: Duration) -> Option<ExitStatus> {
     let began = Instant::now();
     while began.elapsed() < within {
-        if let Some(status) = child.try_wait().expect("our own child") {
+        if let Some(status) = child.try_wait().expect("the child can be polled") {
             return Some(status);
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -35,8 +35,8 @@ fn ended(child: &mut Child, within: Duration) -> Option<ExitStatus> {
 #[test]
 fn a_signal_ends_a_chat_that_waits_for_a_line() {
     let mut child = chat("UDP.mcast_port=45711");
-    let told = Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
-    assert!(told.expect("kill runs").success());
+    let signalled = Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
+    assert!(signalled.expect("kill runs").success());
     let status = ended(&mut child, Duration::from_secs(10));
     let _ = child.kill();
     assert_eq!(status.and_then(|s| s.code()), Some(143));

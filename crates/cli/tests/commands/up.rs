@@ -1,13 +1,13 @@
-//! `up` and `up-ctl`: a cluster of processes, cut and healed.
+//! `up` and `up-ctl`: a local cluster of processes, with partitions and other faults.
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc, names};
+use common::{Ended, Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// A running `up` whose control socket is in a folder of its own.
+/// A running `up` command with its control socket in a private directory.
 struct Up {
     proc: Proc,
     folder: PathBuf,
@@ -25,16 +25,16 @@ impl Up {
         let mut args = vec!["--json", "up", "--every", "20ms", "--transport", net.transport];
         args.extend(net.settings());
         args.extend(more);
-        Proc::start_in(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("text"))])
+        Proc::start_in(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))])
     }
 
     fn ctl(&self, args: &[&str]) -> Ended {
-        let folder = self.folder.to_str().expect("text");
+        let folder = self.folder.to_str().expect("a string");
         let all = [&["--json", "up-ctl"], args].concat();
-        Proc::start_in(&all, &[("XDG_RUNTIME_DIR", folder)]).end(PATIENCE * 2)
+        Proc::start_in(&all, &[("XDG_RUNTIME_DIR", folder)]).end(TIMEOUT * 2)
     }
 
-    fn obeys(&self, args: &[&str]) -> Value {
+    fn ctl_ok(&self, args: &[&str]) -> Value {
         let ended = self.ctl(args);
         assert_eq!(ended.code, Some(0), "{args:?}: {}", ended.stderr);
         ended.object("reply")
@@ -43,7 +43,7 @@ impl Up {
     /// Waits until `member` has installed this view.
     fn view(&mut self, member: &str, members: &[&str]) -> Value {
         let wanted = |v: &Value| v["type"] == "view" && v["member"] == member;
-        self.proc.find(PATIENCE, |v| wanted(v) && names(v) == members).1
+        self.proc.find(TIMEOUT, |v| wanted(v) && names(v) == members).1
     }
 }
 
@@ -56,30 +56,30 @@ impl Drop for Up {
 fn partition_and_heal(net: &Net, test: &str) {
     let mut up = Up::start(net, test, &[]);
     up.view("C", &["A", "B", "C"]);
-    let cut = up.obeys(&["partition", "A,B", "/", "C"]);
+    let cut = up.ctl_ok(&["partition", "A,B", "/", "C"]);
     assert_eq!(cut["data"]["views"].as_array().map(Vec::len), Some(2), "{cut}");
     let mut alone = false;
     let mut pair = 0;
     while !alone || pair < 2 {
-        let (_, v) = up.proc.find(PATIENCE, |v| v["type"] == "view");
+        let (_, v) = up.proc.find(TIMEOUT, |v| v["type"] == "view");
         alone |= v["member"] == "C" && names(&v) == ["C"];
         pair += u32::from(v["member"] != "C" && names(&v) == ["A", "B"]);
     }
-    let healed = up.obeys(&["heal"]);
+    let healed = up.ctl_ok(&["heal"]);
     assert_eq!(healed["data"]["merge"], true, "{healed}");
     let mut merged = Vec::new();
     while merged.len() < 3 {
-        let (_, v) = up.proc.find(PATIENCE, |v| v["type"] == "view");
+        let (_, v) = up.proc.find(TIMEOUT, |v| v["type"] == "view");
         assert_eq!((names(&v).len(), &v["merge"]), (3, &true.into()), "one merge view: {v}");
         merged.push((v["id"].clone(), v["view"].clone()));
     }
     assert!(merged.windows(2).all(|w| w[0] == w[1]), "{merged:?}");
-    up.obeys(&["stop"]);
+    up.ctl_ok(&["stop"]);
     let Up { proc, .. } = &mut up;
-    let ended = std::mem::replace(proc, Proc::start(&["version"])).end(PATIENCE);
+    let ended = std::mem::replace(proc, Proc::start(&["version"])).end(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let views = ended.objects().into_iter().filter(|o| o["type"] == "view" && o["merge"] == true);
-    assert_eq!(views.count(), 0, "nobody merges twice");
+    assert_eq!(views.count(), 0, "no member may merge twice");
 }
 
 #[test]
@@ -96,19 +96,19 @@ fn tcp_a_healed_partition_ends_in_one_merge_view() {
 fn killed_left_and_added_members_show_in_the_views() {
     let mut up = Up::start(&Net::udp(), "members", &[]);
     up.view("C", &["A", "B", "C"]);
-    up.obeys(&["kill", "A"]);
-    let (_, why) = up.proc.find(PATIENCE, |v| v["type"] == "suspected" && v["suspect"] == "A");
-    let said = |key: &str| why[key].as_str().is_some_and(|s| !s.is_empty());
-    assert!(why["member"] == "B" && said("by") && said("reason"), "{why}");
+    up.ctl_ok(&["kill", "A"]);
+    let (_, suspicion) = up.proc.find(TIMEOUT, |v| v["type"] == "suspected" && v["suspect"] == "A");
+    let has_field = |key: &str| suspicion[key].as_str().is_some_and(|s| !s.is_empty());
+    assert!(suspicion["member"] == "B" && has_field("by") && has_field("reason"), "{suspicion}");
     up.view("B", &["B", "C"]);
-    up.obeys(&["add", "A"]);
+    up.ctl_ok(&["add", "A"]);
     up.view("A", &["B", "C", "A"]);
-    up.obeys(&["leave", "B"]);
+    up.ctl_ok(&["leave", "B"]);
     up.view("C", &["C", "A"]);
     let refused = up.ctl(&["kill", "B"]);
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("member B is"), "{}", refused.stderr);
-    let status = up.obeys(&["status"]);
+    let status = up.ctl_ok(&["status"]);
     let states = status["data"].as_array().into_iter().flatten();
     let running = states.filter(|m| m["state"] == "member").count();
     assert_eq!(running, 2, "{status}");
@@ -118,25 +118,25 @@ fn killed_left_and_added_members_show_in_the_views() {
 fn a_second_cluster_under_the_same_control_name_is_refused() {
     let mut up = Up::start(&Net::udp(), "second", &["--nodes", "1"]);
     up.view("A", &["A"]);
-    let ended = Up::another(&up.folder, &Net::udp(), &["--nodes", "1"]).end(PATIENCE);
+    let ended = Up::another(&up.folder, &Net::udp(), &["--nodes", "1"]).end(TIMEOUT);
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains("already up"), "{}", ended.stderr);
     let mut other = Up::another(&up.folder, &Net::udp(), &["--nodes", "1", "--control", "other"]);
-    other.find(PATIENCE, |v| v["type"] == "joined");
-    up.obeys(&["--control", "other", "stop"]);
-    assert_eq!(other.end(PATIENCE).code, Some(0));
-    assert_eq!(up.obeys(&["status"])["ok"], true, "the first one goes on");
+    other.find(TIMEOUT, |v| v["type"] == "joined");
+    up.ctl_ok(&["--control", "other", "stop"]);
+    assert_eq!(other.end(TIMEOUT).code, Some(0));
+    assert_eq!(up.ctl_ok(&["status"])["ok"], true, "the first cluster keeps running");
 }
 
 #[test]
-fn a_cluster_in_one_process_stops_by_itself_after_its_time() {
+fn in_process_cluster_stops_after_its_duration() {
     let net = Net::udp();
     let began = Instant::now();
     let args = ["--json", "up", "--transport", "inproc", "--for", "3s", "--control", "for-test"];
     let folder = std::env::temp_dir().join(format!("rgroups-{}-for", std::process::id()));
     std::fs::create_dir_all(&folder).expect("created");
-    let p = Proc::start_in(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("text"))]);
-    let ended = p.end(PATIENCE);
+    let p = Proc::start_in(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))]);
+    let ended = p.end(TIMEOUT);
     let _ = std::fs::remove_dir_all(&folder);
     assert_eq!(ended.code, Some(0), "{} {net:?}", ended.stderr);
     assert!(began.elapsed() >= Duration::from_secs(3));
@@ -150,41 +150,41 @@ fn a_signal_to_the_parent_makes_every_member_leave() {
     let mut up = Up::start(&Net::udp(), "signal", &["--nodes", "2"]);
     up.view("B", &["A", "B"]);
     up.proc.signal("TERM");
-    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).end(PATIENCE);
+    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).end(TIMEOUT);
     assert_eq!(ended.code, Some(143), "{}", ended.stderr);
     let clean = ended.objects().iter().filter(|o| o["clean"] == true).count();
     assert_eq!(clean, 2, "{ended:?}");
 }
 
-/// The left neighbour of the member that stands still goes meanwhile, so another one looks for it.
+/// The paused member's left neighbour is killed meanwhile, so another member starts to monitor it.
 #[test]
-fn a_member_that_stands_still_for_less_than_the_timeout_is_not_excluded() {
+fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     let mut up = Up::start(&Net::tcp(), "pause", &["-D", "FD_ALL3.timeout=10m"]);
     let whole = up.view("C", &["A", "B", "C"]);
     let refused = up.ctl(&["pause", "X", "1s"]);
     assert!(refused.stderr.contains("no member \"X\""), "{}", refused.stderr);
-    // It is let go on by hand, so that nothing depends on how fast this machine is.
-    up.obeys(&["pause", "C", "9m"]);
-    let status = up.obeys(&["status"]);
+    // The test resumes C explicitly, so the result does not depend on the machine's speed.
+    up.ctl_ok(&["pause", "C", "9m"]);
+    let status = up.ctl_ok(&["status"]);
     let paused = |m: &Value| m["member"] == "C" && m["state"] == "paused";
     assert!(status["data"].as_array().is_some_and(|l| l.iter().any(paused)), "{status}");
     let pair_at = |up: &mut Up, member: &str| {
-        up.proc.find(PATIENCE, |v| {
+        up.proc.find(TIMEOUT, |v| {
             assert_ne!(v["suspect"], "C", "{v}");
             v["type"] == "view" && v["member"] == member && names(v) == ["A", "C"]
         });
     };
-    up.obeys(&["kill", "B"]);
+    up.ctl_ok(&["kill", "B"]);
     pair_at(&mut up, "A");
-    let status = up.obeys(&["status"]);
+    let status = up.ctl_ok(&["status"]);
     let of_old_view = |m: &Value| m["member"] == "C" && m["view"] == whole["view"];
     assert!(status["data"].as_array().is_some_and(|l| l.iter().any(of_old_view)), "{status}");
-    up.obeys(&["pause", "C", "0s"]);
+    up.ctl_ok(&["pause", "C", "0s"]);
     pair_at(&mut up, "C");
-    let status = up.obeys(&["status"]);
+    let status = up.ctl_ok(&["status"]);
     assert!(!status["data"].as_array().is_some_and(|l| l.iter().any(paused)), "{status}");
-    up.obeys(&["stop"]);
-    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).end(PATIENCE);
+    up.ctl_ok(&["stop"]);
+    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).end(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     assert!(!ended.objects().iter().any(|v| v["suspect"] == "C"), "{:?}", ended.stdout);
 }

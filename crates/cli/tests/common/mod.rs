@@ -1,7 +1,7 @@
-//! Real processes of the command, each test in a network of its own. Everything that a test started
-//! is gone when the test is.
+//! Runs `rgroups` processes, each test on its own ports. A process is killed when its handle is
+//! dropped.
 
-#![allow(dead_code, reason = "each test file uses its part")]
+#![allow(dead_code, reason = "each test binary uses a subset")]
 
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,10 +12,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long anything may take that has no limit of its own.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// Default timeout for any step of a test.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A network that no other test uses.
+/// Transport settings that isolate one test from the others.
 #[derive(Clone, Debug)]
 pub(crate) struct Net {
     pub(crate) transport: &'static str,
@@ -28,7 +28,7 @@ fn unique() -> u32 {
 }
 
 impl Net {
-    /// Multicast on the loopback interface, at a port of its own.
+    /// Returns a network that uses loopback multicast on a unique port.
     pub(crate) fn udp() -> Net {
         let port = 20_000 + unique() % 10_000;
         Net {
@@ -41,7 +41,7 @@ impl Net {
         }
     }
 
-    /// Ports of the loopback interface that are free, for the transport and for FD_SOCK2.
+    /// Returns a TCP network on loopback ports that are free for both the transport and FD_SOCK2.
     pub(crate) fn tcp() -> Net {
         let first = (0..).map(|_| 20_000 + (unique() % 500 * 20) as u16).find(|first| {
             let wanted = (0..5).flat_map(|i| [first + i, first + 100 + i]);
@@ -59,12 +59,12 @@ impl Net {
         }
     }
 
-    /// A command that joins a cluster of this network, with JSON output.
+    /// Starts a command that joins cluster `demo` on this network, with JSON output.
     pub(crate) fn start(&self, command: &str, name: &str, more: &[&str]) -> Proc {
         self.start_words(&[command], name, more)
     }
 
-    /// The same for a command of several words.
+    /// Like `start`, for a subcommand of several words.
     pub(crate) fn start_words(&self, command: &[&str], name: &str, more: &[&str]) -> Proc {
         let mut args = [&["--json"], command].concat();
         args.extend(["demo", "--transport", self.transport, "-n", name]);
@@ -73,18 +73,18 @@ impl Net {
         Proc::start(&args)
     }
 
-    /// All options that name the network.
+    /// Returns the command-line options that select this network.
     pub(crate) fn options(&self) -> impl Iterator<Item = &str> {
         ["--transport", self.transport].into_iter().chain(self.args.iter().map(String::as_str))
     }
 
-    /// The settings without `--hosts`, for `up`.
+    /// Returns the settings without `--hosts`, for `up`.
     pub(crate) fn settings(&self) -> impl Iterator<Item = &str> {
         self.args.iter().map(String::as_str).filter(|a| !a.starts_with("--hosts"))
     }
 }
 
-/// A command that runs.
+/// A running command.
 #[derive(Debug)]
 pub(crate) struct Proc {
     child: Child,
@@ -93,7 +93,7 @@ pub(crate) struct Proc {
     stderr: Option<JoinHandle<String>>,
 }
 
-/// How a command ended.
+/// The exit code and remaining output of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
@@ -102,8 +102,8 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// What it said beside its data, but for that it founded its group.
-    pub(crate) fn complaints(&self) -> String {
+    /// Returns standard error without the RG0302 notice that the member founded its group.
+    pub(crate) fn warnings(&self) -> String {
         self.stderr.lines().filter(|l| !l.contains("RG0302")).collect()
     }
 }
@@ -113,24 +113,24 @@ impl Proc {
         Self::start_in(args, &[])
     }
 
-    /// With these environment variables.
+    /// Starts the command with additional environment variables.
     pub(crate) fn start_in(args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
         command.args(args).envs(env.iter().copied());
         Self::start_as(command)
     }
 
-    /// A command that another program starts for us.
+    /// Starts a prepared command, such as a wrapper that runs `rgroups`.
     pub(crate) fn start_as(mut command: Command) -> Proc {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env_remove("RGROUPS_LOG").env_remove("RGROUPS_TRANSPORT");
         let mut child = command.spawn().expect("starts");
         let stdout = child.stdout.take().expect("piped");
         let mut stderr = child.stderr.take().expect("piped");
-        let (tell, lines) = channel();
+        let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if tell.send((Instant::now(), line)).is_err() {
+                if sender.send((Instant::now(), line)).is_err() {
                     return;
                 }
             }
@@ -143,7 +143,7 @@ impl Proc {
         Proc { stdin: child.stdin.take(), child, lines, stderr: Some(stderr) }
     }
 
-    /// The next object that `wanted` accepts, and when it came.
+    /// Waits for the next JSON object that `wanted` accepts, and returns it with its arrival time.
     pub(crate) fn find(
         &mut self,
         within: Duration,
@@ -161,13 +161,13 @@ impl Proc {
                     }
                     seen = line;
                 }
-                Err(RecvTimeoutError::Timeout) => panic!("nothing within {within:?}; last: {seen}"),
-                Err(RecvTimeoutError::Disconnected) => panic!("the command ended; last: {seen}"),
+                Err(RecvTimeoutError::Timeout) => panic!("no match in {within:?}; last: {seen}"),
+                Err(RecvTimeoutError::Disconnected) => panic!("the command exited; last: {seen}"),
             }
         }
     }
 
-    /// All lines that are there now.
+    /// Returns the unread output lines without blocking.
     pub(crate) fn lines(&mut self) -> Vec<String> {
         self.lines.try_iter().map(|(_, line)| line).collect()
     }
@@ -177,7 +177,7 @@ impl Proc {
         self.find(within, |v| v["type"] == "view" && names(v) == members)
     }
 
-    /// The process.
+    /// Returns the process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
@@ -187,12 +187,12 @@ impl Proc {
         writeln!(stdin, "{line}").and_then(|()| stdin.flush()).expect("written");
     }
 
-    /// Ends the standard input.
+    /// Closes standard input.
     pub(crate) fn close_input(&mut self) {
         self.stdin = None;
     }
 
-    /// Ends the process as a crash would.
+    /// Kills the process, simulating a crash, and returns the time of the kill.
     pub(crate) fn kill(&mut self) -> Instant {
         self.child.kill().expect("runs");
         let at = Instant::now();
@@ -206,12 +206,11 @@ impl Proc {
         assert!(sent.is_ok_and(|s| s.success()));
     }
 
-    /// Whether it has not ended.
     pub(crate) fn is_running(&mut self) -> bool {
         self.child.try_wait().expect("a child").is_none()
     }
 
-    /// Waits for the end.
+    /// Waits for the process to exit.
     pub(crate) fn end(mut self, within: Duration) -> Ended {
         let deadline = Instant::now() + within;
         let status: ExitStatus = loop {
@@ -235,7 +234,7 @@ impl Drop for Proc {
 }
 
 impl Ended {
-    /// The objects that were printed; fails if a line is none.
+    /// Parses each output line as JSON. Panics on an invalid line.
     pub(crate) fn objects(&self) -> Vec<Value> {
         self.stdout.iter().map(|l| serde_json::from_str(l).expect(l)).collect()
     }
@@ -246,14 +245,14 @@ impl Ended {
     }
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(crate) fn run(args: &[&str]) -> Ended {
     let mut p = Proc::start(args);
     p.close_input();
-    p.end(PATIENCE)
+    p.end(TIMEOUT)
 }
 
-/// The member names of a view.
+/// Returns the member names of a view.
 pub(crate) fn names(v: &Value) -> Vec<&str> {
     v["members"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }

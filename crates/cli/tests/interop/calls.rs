@@ -1,13 +1,13 @@
-//! Calls of methods between an `RpcDispatcher` of JGroups and ours: every kind of value, null and
-//! exceptions, each way.
+//! RPCs in both directions between a JGroups `RpcDispatcher` and an rgroups `Dispatcher`, with
+//! every value type, null and exceptions.
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions};
 use crate::world::World;
 use rgroups::rpc::{CallOptions, Caller, Dispatcher, JavaClass, RpcError, ValueCall};
 use rgroups::{Address, Channel, Config, Events, ObjectValue, block_on};
 
-/// A Java member "J" with a dispatcher and one of ours, "R", in one view.
+/// A Java member "J" and a Rust member "R" in one view, each with a dispatcher.
 struct Pair {
     java: Peer,
     rpc: Dispatcher,
@@ -20,8 +20,8 @@ fn no_such_arguments() -> String {
     "other arguments are needed".to_owned()
 }
 
-/// The same methods as `Caller.java` has.
-fn ours(channel: &Channel) -> Dispatcher {
+/// Builds a dispatcher with the methods of `Caller.java`.
+fn rust_dispatcher(channel: &Channel) -> Dispatcher {
     use ObjectValue::{ByteArray, Int, Long, Null, Str};
     Dispatcher::builder(channel)
         .handle_values("add", |_: Caller, args: Vec<ObjectValue>| async move {
@@ -61,17 +61,17 @@ fn ours(channel: &Channel) -> Dispatcher {
         .build()
 }
 
-/// Over each transport.
+/// Runs `case` over each transport.
 fn on_every_pair(mut case: impl FnMut(&World, Pair)) {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let java = world.java_caller("J");
-        java.hears("^joined");
+        java.expect_line("^joined");
         let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
         let builder = Channel::builder(config).name("R");
         let (channel, events) = block_on(builder.connect(&world.cluster)).expect("joins");
-        let rpc = ours(&channel);
-        java.hears("^view 1 J,R");
+        let rpc = rust_dispatcher(&channel);
+        java.expect_line("^view 1 J,R");
         let r = channel.address();
         let members = channel.view().members().to_vec();
         let j = members.into_iter().find(|m| *m != r).expect("the Java member");
@@ -80,22 +80,22 @@ fn on_every_pair(mut case: impl FnMut(&World, Pair)) {
 }
 
 impl Pair {
-    /// What Java prints of its call of our member.
+    /// Makes the Java member call the Rust member, and returns the printed result.
     fn java_calls(&self, call: &str) -> String {
-        let rows = self.java.answers(&format!("call R {call}"));
+        let rows = self.java.request(&format!("call R {call}"));
         assert_eq!(rows.len(), 1, "one row for one member: {rows:?}");
         rows[0].clone()
     }
 
-    /// What we have of our call of the Java member.
-    fn we_call(&self, call: ValueCall) -> Result<ObjectValue, RpcError> {
-        let options = CallOptions { timeout: PATIENCE, ..CallOptions::default() };
-        let rows = block_on(self.rpc.call_values(self.j, call, options)).expect("it is made");
+    /// Calls the Java member from the Rust member.
+    fn rust_calls(&self, call: ValueCall) -> Result<ObjectValue, RpcError> {
+        let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
+        let rows = block_on(self.rpc.call_values(self.j, call, options)).expect("the RPC is sent");
         rows.of(self.j).cloned().expect("one row for one member")
     }
 }
 
-/// Every call that Java makes, and what it prints.
+/// The RPCs that the Java member makes, and the expected output.
 const BY_JAVA: [(&str, &str); 9] = [
     ("add int:2 int:-5", "Integer -3"),
     ("twice long:1099511627776", "Long 2199023255552"),
@@ -108,7 +108,7 @@ const BY_JAVA: [(&str, &str); 9] = [
     ("fail string:broken", "exception java.lang.RuntimeException broken"),
 ];
 
-fn java_calls_ours(pair: &Pair, table: &mut Table) {
+fn java_calls_rust(pair: &Pair, table: &mut Table) {
     for (call, row) in BY_JAVA {
         assert_eq!(pair.java_calls(call), format!("row R {row}"), "{call}");
         table.line(&format!("| Java | `{call}` | `{row}` |"));
@@ -118,7 +118,7 @@ fn java_calls_ours(pair: &Pair, table: &mut Table) {
     table.line("| Java | `absent int:1` | a `NoSuchMethodException` |");
 }
 
-fn we_call_java(pair: &Pair, table: &mut Table) {
+fn rust_calls_java(pair: &Pair, table: &mut Table) {
     let null = ValueCall::new("isNull").arg_as(JavaClass::String, ObjectValue::Null);
     let failed = RpcError::Remote {
         from: pair.j,
@@ -137,7 +137,7 @@ fn we_call_java(pair: &Pair, table: &mut Table) {
         ("fail broken", ValueCall::new("fail").arg("broken"), Err(failed)),
         ("absent", ValueCall::new("absent"), Err(unknown)),
     ] {
-        assert_eq!(pair.we_call(call), outcome, "{text}");
+        assert_eq!(pair.rust_calls(call), outcome, "{text}");
         let row = match outcome {
             Ok(value) => format!("{value:?}"),
             Err(RpcError::Remote { class, message, .. }) => format!("{class:?}: {message}"),
@@ -145,40 +145,45 @@ fn we_call_java(pair: &Pair, table: &mut Table) {
         };
         table.line(&format!("| Rust | `{text}` | `{row}` |"));
     }
-    let list = pair.we_call(ValueCall::new("list"));
+    let list = pair.rust_calls(ValueCall::new("list"));
     assert!(matches!(list, Ok(ObjectValue::JavaSerialized(_))), "{list:?}");
     table.line("| Rust | `list` | an opaque blob |");
 }
 
 #[test]
-fn calls_with_every_kind_of_value_and_failure_go_both_ways() {
+fn rpc_values_and_exceptions_work_in_both_directions() {
     let mut table = Table::new("calls");
     let mut of = None;
     on_every_pair(|world, pair| {
-        table.line(&format!("\n## {}.xml\n\n| by | call | row |\n|---|---|---|", world.stack));
-        java_calls_ours(&pair, &mut table);
-        we_call_java(&pair, &mut table);
+        table
+            .line(&format!("\n## {}.xml\n\n| caller | RPC | result |\n|---|---|---|", world.stack));
+        java_calls_rust(&pair, &mut table);
+        rust_calls_java(&pair, &mut table);
         of = Some(versions(&[pair.java]));
     });
     if let Some(mut of) = of {
         of.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));
-        table.write(&of);
+        table.print(&of);
     }
 }
 
 #[test]
-fn a_call_of_all_has_a_row_for_members_of_both_kinds() {
+fn group_rpc_has_results_from_java_and_rust() {
     on_every_pair(|_, pair| {
-        let options = CallOptions { timeout: PATIENCE, ..CallOptions::default() };
+        let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let add = ValueCall::new("add").arg(20).arg(22);
         let rows = block_on(pair.rpc.call_values(vec![pair.j, pair.r], add, options.clone()));
         let both = vec![(pair.j, ObjectValue::Int(42)), (pair.r, ObjectValue::Int(42))];
-        assert_eq!(rows.expect("it is made").all_ok(), Ok(both));
+        assert_eq!(rows.expect("the RPC is sent").all_ok(), Ok(both));
         let rows = block_on(pair.rpc.call_all::<_, i64>("add", (1i64, 2i64), options))
-            .expect("it is made");
+            .expect("the RPC is sent");
         assert_eq!(rows.of(pair.j), Some(&Err(RpcError::OnlyValues(pair.j))));
-        assert_eq!(pair.java_calls("add int:1 int:2"), "row R Integer 3", "it goes on");
-        pair.java.answers("call * add int:3 int:4");
-        pair.java.has_heard("^row R Integer 7", PATIENCE);
+        assert_eq!(
+            pair.java_calls("add int:1 int:2"),
+            "row R Integer 3",
+            "the Java member still works"
+        );
+        pair.java.request("call * add int:3 int:4");
+        pair.java.expect_any("^row R Integer 7", TIMEOUT);
     });
 }

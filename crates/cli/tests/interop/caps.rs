@@ -1,23 +1,23 @@
-//! Members whose credits are not equal.
+//! Flow control between members with different `max_credits`.
 
 use crate::peer::Peer;
 use crate::world::World;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a sender waits before it asks (MFC and UFC: `max_block_time`).
+/// Time that a sender waits before it requests credit (`max_block_time` of MFC and UFC).
 const MAX_BLOCK_TIME: Duration = Duration::from_millis(500);
 
 const LOAD: Duration = Duration::from_secs(120);
 
-/// A load of many rounds of credits: 20 MB as multicasts and 20 MB as unicasts.
+/// A load that needs many replenishments: 20 MB of multicasts and 20 MB of unicasts.
 const MESSAGES: u64 = 5_000;
 const SIZE: u64 = 4_000;
 
-/// JGroups waits for `max_block_time` (500 ms) before it asks for credit. A receiver that grants
-/// later than its sender runs out makes it wait once, and then knows better.
+/// JGroups waits for `max_block_time` (500 ms) before it requests credit. If the sender runs out
+/// before the rgroups receiver's threshold, it waits once, and the receiver then adapts.
 #[test]
-fn a_java_sender_with_less_credit_than_our_receiver_gives_waits_at_first_only() {
+fn java_sender_with_less_credit_stalls_only_initially() {
     for transport in ["udp", "tcp"] {
         let Some((java, rust)) = pair(transport, 2_000_000, 4_000_000) else { return };
         load(&java, &rust, 1);
@@ -25,14 +25,14 @@ fn a_java_sender_with_less_credit_than_our_receiver_gives_waits_at_first_only() 
         for round in 2..5 {
             load(&java, &rust, round);
         }
-        assert_eq!(requests(&java), before, "the sender had to ask again");
+        assert_eq!(requests(&java), before, "the sender requested credit again");
     }
 }
 
-/// JGroups never learns when its sender runs out, and grants what it is asked for; ours asks as soon
-/// as it blocks.
+/// A JGroups receiver never adapts its threshold, but grants whatever is requested. The rgroups
+/// sender requests credit as soon as it blocks.
 #[test]
-fn our_sender_with_less_credit_than_the_java_receiver_gives_waits_at_first_only() {
+fn rust_sender_with_less_credit_stalls_only_initially() {
     for transport in ["udp", "tcp"] {
         let Some((java, rust)) = pair(transport, 4_000_000, 2_000_000) else { return };
         load(&rust, &java, 1);
@@ -53,9 +53,9 @@ fn our_sender_with_less_credit_than_the_java_receiver_gives_waits_at_first_only(
     }
 }
 
-/// Protocol; how often it waited for credit, and how long in microseconds.
+/// Returns, by protocol, the number of waits for credit and their total duration in microseconds.
 fn waits(rust: &Peer) -> BTreeMap<String, (u64, u64)> {
-    let answer = rust.answers("credits");
+    let answer = rust.request("credits");
     let lines = answer.iter().filter_map(|l| l.strip_prefix("credits "));
     lines
         .map(|l| {
@@ -66,32 +66,32 @@ fn waits(rust: &Peer) -> BTreeMap<String, (u64, u64)> {
         .collect()
 }
 
-/// A Java and a Rust member with these credits.
+/// Starts a Java and a Rust member with these values of `max_credits`.
 fn pair(transport: &'static str, java: u64, rust: u64) -> Option<(Peer, Peer)> {
     let world = World::new(transport)?;
     let caps = |n: u64| ["MFC", "UFC"].map(|p| format!("{p}.max_credits={n}"));
     let [mfc, ufc] = caps(java);
     let java = world.stock_java("J", 0, &[&mfc, &ufc]);
-    java.hears("^joined");
+    java.expect_line("^joined");
     let [mfc, ufc] = caps(rust);
     let rust = world.stock_rust("R", 1, &[&mfc, &ufc]);
-    rust.hears("^view 1 J,R$");
-    java.hears("^view 1 J,R$");
+    rust.expect_line("^view 1 J,R$");
+    java.expect_line("^view 1 J,R$");
     Some((java, rust))
 }
 
 fn load(from: &Peer, to: &Peer, round: u64) {
     for kind in ["multicast", "unicast"] {
-        to.told(&format!("expect {kind} {} {}", from.name, round * MESSAGES));
+        to.send_line(&format!("expect {kind} {} {}", from.name, round * MESSAGES));
     }
-    from.told(&format!("mcastn {MESSAGES} {SIZE}"));
-    from.told(&format!("ucastn {} {MESSAGES} {SIZE}", to.name));
+    from.send_line(&format!("mcastn {MESSAGES} {SIZE}"));
+    from.send_line(&format!("ucastn {} {MESSAGES} {SIZE}", to.name));
     for kind in ["multicast", "unicast"] {
-        to.has_heard(&format!("^got {kind} {} {} ", from.name, round * MESSAGES), LOAD);
+        to.expect_any(&format!("^got {kind} {} {} ", from.name, round * MESSAGES), LOAD);
     }
 }
 
-/// How often it asked for credit, in both protocols.
+/// Returns the Java member's counts of credit requests for MFC and UFC.
 fn requests(java: &Peer) -> Vec<String> {
-    java.answers("credits").into_iter().filter(|l| l.starts_with("credits ")).collect()
+    java.request("credits").into_iter().filter(|l| l.starts_with("credits ")).collect()
 }

@@ -1,14 +1,14 @@
-//! COUNTER between a `CounterService` of JGroups and ours: everything that both add is there, whoever
-//! is coordinator, and it is still there when the coordinator has left.
+//! COUNTER between a JGroups `CounterService` and rgroups. Every increment counts with either side
+//! as coordinator, and the value survives the coordinator's leave.
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions};
 use crate::world::World;
 use rgroups::{Channel, Config, block_on};
 
 const EACH: i64 = 10_000;
 
-fn ours(world: &World) -> Channel {
+fn rust_member(world: &World) -> Channel {
     let config =
         Config::from_xml(&world.plan("<COUNTER num_backups='1'/>")).expect("JGroups' file");
     let builder = Channel::builder(config).name("R");
@@ -19,14 +19,14 @@ fn ours(world: &World) -> Channel {
 
 fn java(world: &World) -> Peer {
     let java = world.java_counting("J", "<COUNTER num_backups='1'/>");
-    java.has_heard("^joined", PATIENCE);
+    java.expect_any("^joined", TIMEOUT);
     java
 }
 
-/// What Java prints of a use.
-fn java_says(java: &Peer, command: &str) -> i64 {
+/// Runs a counter command at the Java member and returns the printed value.
+fn java_value(java: &Peer, command: &str) -> i64 {
     let value = java
-        .answers(command)
+        .request(command)
         .into_iter()
         .find_map(|l| l.strip_prefix("value orders ").and_then(|v| v.parse().ok()));
     value.unwrap_or_else(|| panic!("{command}: {:?}", java.lines().last()))
@@ -34,19 +34,19 @@ fn java_says(java: &Peer, command: &str) -> i64 {
 
 fn both_count(java: &Peer, channel: &Channel) {
     let counter = channel.counter("orders");
-    java.told(&format!("increment orders {EACH}"));
+    java.send_line(&format!("increment orders {EACH}"));
     block_on(async {
         for _ in 0..EACH {
-            counter.increment().await.expect("the coordinator answers");
+            counter.increment().await.expect("the coordinator replies");
         }
     });
-    java.hears(&format!("^done increment orders {EACH}"));
-    assert_eq!(block_on(counter.get()), Ok(2 * EACH), "as we see it");
-    assert_eq!(java_says(java, "get orders"), 2 * EACH, "as Java sees it");
+    java.expect_line(&format!("^done increment orders {EACH}"));
+    assert_eq!(block_on(counter.get()), Ok(2 * EACH), "the value at the Rust member");
+    assert_eq!(java_value(java, "get orders"), 2 * EACH, "the value at the Java member");
 }
 
 #[test]
-fn what_both_sides_add_is_exactly_there_and_survives_the_coordinator() {
+fn mixed_counter_is_exact_and_survives_the_coordinator() {
     let mut table = Table::new("counters");
     let mut of = None;
     for transport in ["udp", "tcp"] {
@@ -58,43 +58,43 @@ fn what_both_sides_add_is_exactly_there_and_survives_the_coordinator() {
     }
     if let Some(mut of) = of {
         of.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));
-        table.write(&of);
+        table.print(&of);
     }
 }
 
 fn java_first(world: &World, table: &mut Table) -> Vec<String> {
     let java = java(world);
-    let channel = ours(world);
-    java.hears("^view 1 J,R");
+    let channel = rust_member(world);
+    java.expect_line("^view 1 J,R");
     both_count(&java, &channel);
     table.timed(&format!(
-        "Java is coordinator; both increment one counter {EACH} times: it is {}",
+        "Java is coordinator; both increment one counter {EACH} times, giving {}",
         2 * EACH
     ));
     let counter = channel.counter("orders");
     assert_eq!(block_on(counter.compare_and_swap(2 * EACH, 5)), Ok(2 * EACH));
-    assert_eq!(java_says(&java, "cas orders 5 6"), 5);
-    assert_eq!(java_says(&java, "cas orders 5 7"), 6, "it has changed");
-    table.timed("each compares and swaps what the other has left");
-    java.told("stop");
-    java.hears("^stopped");
+    assert_eq!(java_value(&java, "cas orders 5 6"), 5);
+    assert_eq!(java_value(&java, "cas orders 5 7"), 6, "the swap must fail");
+    table.timed("each member compares and swaps the value that the other wrote");
+    java.send_line("stop");
+    java.expect_line("^stopped");
     assert_eq!(block_on(counter.increment()), Ok(7));
-    table.timed("Java leaves; the Rust member goes on where it was");
+    table.timed("Java leaves; the Rust member continues from the same value");
     block_on(channel.close()).expect("leaves");
     versions(&[java])
 }
 
 fn rust_first(world: &World, table: &mut Table) {
-    let channel = ours(world);
+    let channel = rust_member(world);
     let java = java(world);
-    java.hears("^view 1 R,J");
+    java.expect_line("^view 1 R,J");
     both_count(&java, &channel);
     table.timed(&format!(
-        "Rust is coordinator; both increment one counter {EACH} times: it is {}",
+        "Rust is coordinator; both increment one counter {EACH} times, giving {}",
         2 * EACH
     ));
     block_on(channel.close()).expect("leaves");
-    java.hears("^view 2 J");
-    assert_eq!(java_says(&java, "increment orders 1"), 2 * EACH + 1);
-    table.timed("Rust leaves; the Java member goes on where it was");
+    java.expect_line("^view 2 J");
+    assert_eq!(java_value(&java, "increment orders 1"), 2 * EACH + 1);
+    table.timed("Rust leaves; the Java member continues from the same value");
 }

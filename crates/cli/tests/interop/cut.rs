@@ -1,4 +1,5 @@
-//! A protocol that hears nothing of some members, as JGroups' DISCARD does of those it ignores.
+//! A protocol that drops all messages from selected members, like `ignored_members` of JGroups'
+//! DISCARD.
 
 use rgroups::Address;
 use rgroups_core::plan::ProtocolConfig;
@@ -6,17 +7,17 @@ use rgroups_core::stack::protocol::{Interests, Protocol, Spec, Traffic};
 use rgroups_core::{Batch, Cx, Uuid};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Who is not heard. Clones share it.
+/// The set of ignored members, shared between clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cut(Arc<Mutex<Vec<Uuid>>>);
 
 impl Cut {
-    /// From now on these, and nobody else.
+    /// Replaces the set of ignored members.
     pub(crate) fn ignore(&self, members: impl Iterator<Item = Address>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = members.map(Uuid::from).collect();
     }
 
-    /// The protocol, for above the transport.
+    /// Returns the protocol's configuration, to be inserted above the transport.
     pub(crate) fn protocol(&self) -> ProtocolConfig {
         let cut = self.clone();
         ProtocolConfig::custom("CUT", move || cut.clone())

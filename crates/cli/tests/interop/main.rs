@@ -1,9 +1,8 @@
-//! Members of JGroups and of this project in one group, over UDP and TCP.
+//! Mixed groups of JGroups and rgroups members, over UDP and TCP.
 //!
-//! Needs a compiled JGroups 5.5 on the class path in RGROUPS_JGROUPS_CP, and a JDK. Without the
-//! variable every test passes at once and says that it was skipped. With RGROUPS_WRITE_TABLE=1
-//! each test of the matrix writes what it saw to docs/interop. The soak runs for as long as
-//! RGROUPS_SOAK says, and without it not at all.
+//! The tests need a JDK and the class path of a compiled JGroups 5.5 in `RGROUPS_JGROUPS_CP`.
+//! Without that variable, every test prints a notice and passes. The longer tests print a report,
+//! which `--nocapture` shows. The soak test runs only if `RGROUPS_SOAK` gives its duration.
 #![cfg(unix)]
 
 mod calls;
@@ -15,6 +14,7 @@ mod maps;
 mod matrix;
 mod member;
 mod merges;
+mod non_members;
 mod order;
 mod pairs;
 mod peer;
@@ -22,13 +22,12 @@ mod shipped;
 mod slow;
 mod soak;
 mod states;
-mod strangers;
 mod sync;
 mod table;
 mod world;
 
-/// Not a test of anything: this is where the processes of our members start.
+/// Entry point of the Rust member processes that the other tests spawn. Tests nothing by itself.
 #[test]
 fn member_process() {
-    member::obey_orders();
+    member::run_if_requested();
 }

@@ -1,7 +1,7 @@
-//! A `ReplicatedHashMap` of JGroups and our map in one group of two members of each kind: states, every
-//! change, every kind of value, and the same keys changed by all at once.
+//! A map shared by two JGroups `ReplicatedHashMap` members and two rgroups members: state transfer,
+//! every operation, every value type, and concurrent writes to the same keys.
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions};
 use crate::world::World;
 use rgroups::map::{Map, ValueMap};
@@ -21,12 +21,12 @@ fn text(value: &ObjectValue) -> String {
         ObjectValue::ByteArray(v) => {
             format!("bytes:{}", v.iter().map(|b| format!("{b:02x}")).collect::<String>())
         }
-        other => panic!("no such value here: {other:?}"),
+        other => panic!("unsupported value: {other:?}"),
     }
 }
 
-/// What a member has, in lines that are equal where the maps are.
-fn ours(map: &ValueMap) -> Vec<String> {
+/// Returns the entries of a Rust replica as sorted lines, in the format of `MapMember.java`.
+fn rust_entries(map: &ValueMap) -> Vec<String> {
     let all = map.entries().expect("values of any kind");
     let mut lines: Vec<String> =
         all.iter().map(|(k, v)| format!("entry {} = {}", text(k), text(v))).collect();
@@ -34,51 +34,52 @@ fn ours(map: &ValueMap) -> Vec<String> {
     lines
 }
 
-fn javas(peer: &Peer) -> Vec<String> {
-    let mut lines = peer.answers("list");
+fn java_entries(peer: &Peer) -> Vec<String> {
+    let mut lines = peer.request("list");
     lines.retain(|l| l.starts_with("entry "));
     lines.sort();
     lines
 }
 
-/// Two members of each kind, that joined one after the other.
+/// Two Java and two Rust members that joined alternately.
 struct Four {
     java: Vec<Peer>,
-    ours: Vec<ValueMap>,
+    rust: Vec<ValueMap>,
 }
 
 impl Four {
-    /// `first`: which kind leads, and gives the first state.
+    /// Starts the members. `first` (`java` or `rust`) is the kind of the coordinator, which
+    /// provides the initial state.
     fn new(world: &World, first: &str) -> Four {
-        let mut four = Four { java: Vec::new(), ours: Vec::new() };
+        let mut four = Four { java: Vec::new(), rust: Vec::new() };
         let others = if first == "java" { "rust" } else { "java" };
         for (i, kind) in [first, others, first, others].into_iter().enumerate() {
             match kind {
                 "java" => {
                     let peer = world.java_map(&format!("J{i}"));
-                    peer.hears("^joined");
+                    peer.expect_line("^joined");
                     four.java.push(peer);
                 }
                 _ => {
                     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
                     let channel = Channel::builder(config).name(format!("R{i}"));
-                    let map = Map::builder(channel).timeout(PATIENCE);
-                    four.ours.push(block_on(map.open(&world.cluster)).expect("it joins"));
+                    let map = Map::builder(channel).timeout(TIMEOUT);
+                    four.rust.push(block_on(map.open(&world.cluster)).expect("the member joins"));
                 }
             }
             if i == 0 {
                 four.first_entries(kind);
             }
         }
-        let end = Instant::now() + PATIENCE;
-        while four.ours.iter().any(|m| m.channel().view().members().len() < 4) {
-            assert!(Instant::now() < end, "no view of all");
+        let end = Instant::now() + TIMEOUT;
+        while four.rust.iter().any(|m| m.channel().view().members().len() < 4) {
+            assert!(Instant::now() < end, "timed out waiting for the full view");
             thread::sleep(Duration::from_millis(20));
         }
         four
     }
 
-    /// What the first member has before the others come: a value of every kind.
+    /// Puts a value of every type into the first member's map before the others join.
     fn first_entries(&self, kind: &str) {
         let words = [
             "bool:true",
@@ -92,22 +93,22 @@ impl Four {
         ];
         for (n, word) in words.iter().enumerate() {
             match kind {
-                "java" => drop(self.java[0].answers(&format!("put int:{n} {word}"))),
+                "java" => drop(self.java[0].request(&format!("put int:{n} {word}"))),
                 _ => {
                     let value = VALUES[n]();
                     assert_eq!(text(&value), *word);
-                    block_on(self.ours[0].put(ObjectValue::Int(n as i32), value)).expect("done");
+                    block_on(self.rust[0].put(ObjectValue::Int(n as i32), value)).expect("done");
                 }
             }
         }
     }
 
-    /// All four have the same.
+    /// Checks that all four replicas are equal, and returns their entries.
     fn agree(&self) -> Vec<String> {
-        let first = ours(&self.ours[0]);
-        assert_eq!(ours(&self.ours[1]), first);
+        let first = rust_entries(&self.rust[0]);
+        assert_eq!(rust_entries(&self.rust[1]), first);
         for j in &self.java {
-            assert_eq!(javas(j), first);
+            assert_eq!(java_entries(j), first);
         }
         first
     }
@@ -124,7 +125,7 @@ const VALUES: [fn() -> ObjectValue; 8] = [
     || ObjectValue::ByteArray(vec![0, 255].into()),
 ];
 
-/// What Java does, what it prints, and what all have then of `string:k`.
+/// Operations of a Java member, the printed result, and the resulting value of `string:k`.
 const BY_JAVA: [(&str, &str, Option<&str>); 8] = [
     ("put string:k int:1", "null", Some("int:1")),
     ("putIfAbsent string:k int:2", "int:1", Some("int:1")),
@@ -139,12 +140,12 @@ const BY_JAVA: [(&str, &str, Option<&str>); 8] = [
 fn java_changes(four: &Four, table: &mut Table) {
     let key = ObjectValue::Str("k".into());
     for (change, result, then) in BY_JAVA {
-        let said = four.java[1].answers(change);
-        let said: Vec<&String> = said.iter().filter(|l| l.starts_with("result")).collect();
+        let output = four.java[1].request(change);
+        let output: Vec<&String> = output.iter().filter(|l| l.starts_with("result")).collect();
         let expected: Vec<String> =
             (!result.is_empty()).then(|| format!("result {result}")).into_iter().collect();
-        assert_eq!(said, expected.iter().collect::<Vec<_>>(), "{change}");
-        for m in &four.ours {
+        assert_eq!(output, expected.iter().collect::<Vec<_>>(), "{change}");
+        for m in &four.rust {
             assert_eq!(
                 m.get(&key).expect("a value").as_ref().map(text).as_deref(),
                 then,
@@ -156,14 +157,14 @@ fn java_changes(four: &Four, table: &mut Table) {
     }
 }
 
-fn we_change(four: &Four, table: &mut Table) {
-    let map = &four.ours[1];
+fn rust_changes(four: &Four, table: &mut Table) {
+    let map = &four.rust[1];
     let (k, n) = (|| ObjectValue::Str("k".into()), ObjectValue::Int);
     let shown = |v: Option<ObjectValue>| v.as_ref().map_or_else(|| "null".to_owned(), text);
-    let mut row = |what: &str, result: String| {
+    let mut row = |operation: &str, result: String| {
         four.agree();
         let then = map.get(&k()).expect("a value").as_ref().map_or_else(|| "-".to_owned(), text);
-        table.line(&format!("| Rust | `{what}` | `{result}` | `{then}` |"));
+        table.line(&format!("| Rust | `{operation}` | `{result}` | `{then}` |"));
         (result, then)
     };
     let of = |a: &str, b: &str| (a.to_owned(), b.to_owned());
@@ -184,15 +185,15 @@ fn we_change(four: &Four, table: &mut Table) {
     assert_eq!(row("put_all k 5, 6 7", String::new()), of("", "int:5"));
 }
 
-/// Ten keys, changed by all four at once.
+/// All four members write the same ten keys concurrently.
 fn all_change(four: &Four, table: &mut Table) {
     const TIMES: i32 = 100;
     let began = Instant::now();
     thread::scope(|scope| {
         for j in &four.java {
-            scope.spawn(move || j.answers(&format!("many int:{TIMES}")));
+            scope.spawn(move || j.request(&format!("many int:{TIMES}")));
         }
-        for m in &four.ours {
+        for m in &four.rust {
             scope.spawn(move || {
                 for i in 0..TIMES {
                     let key = ObjectValue::Str(format!("key {}", i % 10));
@@ -203,8 +204,8 @@ fn all_change(four: &Four, table: &mut Table) {
     });
     let entries = four.agree().len();
     table.line(&format!(
-        "\nTen keys changed {TIMES} times by each of the four at once, {:.1} s: the same {entries} entries \
-         at all.",
+        "\nEach member made {TIMES} concurrent writes to ten keys in {:.1} s. All replicas have \
+         the same {entries} entries.",
         began.elapsed().as_secs_f64()
     ));
 }
@@ -218,19 +219,20 @@ fn two_members_of_each_kind_share_a_map() {
         let world = world.with_total_order();
         let four = Four::new(&world, first);
         let entries = four.agree();
-        assert_eq!(entries.len(), 8, "joiners have what was there: {entries:?}");
+        assert_eq!(entries.len(), 8, "joining members must have the initial entries: {entries:?}");
         table.line(&format!(
-            "\n## {transport}.xml with SEQUENCER\n\nThe first member is {}; the others have its 8 entries, one of \
-             every kind of value, as their state.\n\n| by | change | answer | `k` then, at all |\n|---|---|---|---|",
-            if first == "java" { "of JGroups" } else { "ours" }
+            "\n## {transport}.xml with SEQUENCER\n\nThe first member runs {}. The others \
+             receive its 8 entries, one of each value type, as their state.\n\n\
+             | member | operation | result | new value of `k` |\n|---|---|---|---|",
+            if first == "java" { "JGroups" } else { "rgroups" }
         ));
         java_changes(&four, &mut table);
-        we_change(&four, &mut table);
+        rust_changes(&four, &mut table);
         all_change(&four, &mut table);
         of = Some(versions(&four.java[..1]));
     }
     if let Some(mut of) = of {
         of.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));
-        table.write(&of);
+        table.print(&of);
     }
 }

@@ -1,27 +1,28 @@
-//! Four members, two of each kind: everything that a group does, with the configuration files of
-//! JGroups as they are, while one percent of all packets is lost on both sides.
+//! Runs two Java and two Rust members through messaging, state transfer, stability, flow control
+//! and departures. The members use the stock JGroups configuration files and lose 1 % of all
+//! packets.
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Messages that every member sends to all, and that it sends to each other.
+/// Multicasts per member, and unicasts per member and destination.
 const MULTICASTS: u64 = 10_000;
 const UNICASTS: u64 = 3_334;
 
-/// Their size in bytes.
+/// Message size in bytes.
 const SIZE: u64 = 1_000;
 
-/// A message of many fragments.
+/// Size of a message of many fragments, in bytes.
 const LARGE: u64 = 5_000_000;
 
-/// Where STABLE is: a round starts at each member after 5 s on average. JGroups' files say 50 s,
-/// which is long for a test.
+/// For stacks with STABLE: each member starts a round every 5 s on average. The stock 50 s is too
+/// long for a test.
 const ROUNDS: &str = "STABLE.desired_avg_gossip=5000";
 
-/// How long a load may take on a busy machine.
+/// Timeout for a load on a busy machine.
 const LOAD: Duration = Duration::from_secs(240);
 
 #[test]
@@ -73,12 +74,12 @@ fn run(stack: &'static str, names: [&str; 4]) {
     let members = joined(&world, names);
     table.timed("four members, one view everywhere");
     for java in of_kind(&members, 'J') {
-        java.answers("lossy 0.01");
+        java.request("lossy 0.01");
     }
     loads(&members);
     table.timed(&format!(
-        "{MULTICASTS} multicasts and {} unicasts of each member, 1 % of packets lost: all there \
-         once, in order, equal in content",
+        "{MULTICASTS} multicasts and {} unicasts of each member, 1 % of packets lost: all \
+         delivered once, in order and intact",
         3 * UNICASTS
     ));
     large(&members);
@@ -88,16 +89,15 @@ fn run(stack: &'static str, names: [&str; 4]) {
     }
     table.timed("a state of 3 MB from Java to Rust and from Rust to Java");
     purged(&members);
-    table.timed("every member, Java and Rust, has purged all that it kept for retransmission");
+    table.timed("every member, Java and Rust, has purged its retransmission buffers");
     for (slow, sender) in [("R1", "J1"), ("J1", "R2")] {
         stopped_consumer(&members, slow, sender);
-        table.timed(&format!(
-            "{sender} waits for {slow}, which does not consume, and goes on when it does"
-        ));
+        table
+            .timed(&format!("{sender} waits for {slow}, which does not consume, until it resumes"));
     }
     let mut hashes = String::new();
-    compared(&members, &mut hashes);
-    // Nobody was suspected: there were four views, and no other.
+    compare_streams(&members, &mut hashes);
+    // No member was suspected: the four join views are the only views.
     for (place, m) in members.iter().enumerate() {
         let views =
             m.lines().into_iter().filter(|l| l.starts_with("view ") || l.starts_with("merge "));
@@ -114,26 +114,26 @@ fn run(stack: &'static str, names: [&str; 4]) {
     table.line("\n| stream | messages | bytes | SHA-256 of the contents, the same at sender and receivers |");
     table.line("|---|---|---|---|");
     table.line(hashes.trim_end());
-    table.write(&versions(&members));
+    table.print(&versions(&members));
 }
 
-/// The four, started one after the other, in one view.
+/// Starts the four members in order and waits for the common view.
 fn joined(world: &World, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
     let rounds: &[&str] = if world.stack.ends_with("-new") { &[] } else { &[ROUNDS] };
     let lossy = [&["DISCARD.up=0.01", "DISCARD.down=0.01"], rounds].concat();
-    // JGroups asks for members once, and founds a group of its own if that one packet, or its
-    // answer, is lost: with one percent of them, every tenth run or so.
+    // JGroups sends one discovery request, and founds its own group if the request or the response
+    // is lost. At 1 % loss that happens in about every tenth run.
     let discovery = if world.transport == "udp" { "PING" } else { "TCPPING" };
-    let asks = format!("{discovery}.num_discovery_runs=4");
-    let java = [&[asks.as_str()], rounds].concat();
+    let runs = format!("{discovery}.num_discovery_runs=4");
+    let java = [&[runs.as_str()], rounds].concat();
     for (place, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
             true => world.stock_java(name, place as u16, &java),
             false => world.stock_rust(name, place as u16, &lossy),
         });
         for m in &members {
-            m.hears(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
         }
     }
     members
@@ -150,23 +150,23 @@ pub(crate) fn named<'a>(members: &'a [Peer], name: &str) -> &'a Peer {
 fn loads(members: &[Peer]) {
     for m in members {
         for from in members {
-            m.told(&format!("expect multicast {} {MULTICASTS}", from.name));
+            m.send_line(&format!("expect multicast {} {MULTICASTS}", from.name));
             if from.name != m.name {
-                m.told(&format!("expect unicast {} {UNICASTS}", from.name));
+                m.send_line(&format!("expect unicast {} {UNICASTS}", from.name));
             }
         }
     }
     for m in members {
-        m.told(&format!("mcastn {MULTICASTS} {SIZE}"));
+        m.send_line(&format!("mcastn {MULTICASTS} {SIZE}"));
         for to in members.iter().filter(|to| to.name != m.name) {
-            m.told(&format!("ucastn {} {UNICASTS} {SIZE}", to.name));
+            m.send_line(&format!("ucastn {} {UNICASTS} {SIZE}", to.name));
         }
     }
     for m in members {
         for from in members {
-            m.has_heard(&format!("^got multicast {} {MULTICASTS} ", from.name), LOAD);
+            m.expect_any(&format!("^got multicast {} {MULTICASTS} ", from.name), LOAD);
             if from.name != m.name {
-                m.has_heard(&format!("^got unicast {} {UNICASTS} ", from.name), LOAD);
+                m.expect_any(&format!("^got unicast {} {UNICASTS} ", from.name), LOAD);
             }
         }
     }
@@ -175,26 +175,26 @@ fn loads(members: &[Peer]) {
 fn large(members: &[Peer]) {
     for sender in ["J1", "R1"] {
         for m in members {
-            m.told(&format!("expect multicast {sender} {}", MULTICASTS + 1));
+            m.send_line(&format!("expect multicast {sender} {}", MULTICASTS + 1));
         }
-        named(members, sender).told(&format!("mcastn 1 {LARGE}"));
+        named(members, sender).send_line(&format!("mcastn 1 {LARGE}"));
         for m in members {
-            m.has_heard(&format!("^got multicast {sender} {} ", MULTICASTS + 1), LOAD);
+            m.expect_any(&format!("^got multicast {sender} {} ", MULTICASTS + 1), LOAD);
         }
     }
 }
 
 fn state(provider: &Peer, requester: &Peer) {
     let line = |answer: Vec<String>| answer.into_iter().find(|l| l.starts_with("state "));
-    let given = line(provider.answers("state 3000000")).expect("its own state");
-    requester.answers(&format!("fetch {}", provider.name));
-    assert_eq!(requester.has_heard("^state ", PATIENCE), given);
+    let provided = line(provider.request("state 3000000")).expect("its own state");
+    requester.request(&format!("fetch {}", provider.name));
+    assert_eq!(requester.expect_any("^state ", TIMEOUT), provided);
 }
 
-/// Everybody has everything, so nobody keeps anything for retransmission once that is known: by
-/// a round of stability, or, without STABLE, by acknowledgements.
+/// Waits until no member retains messages for retransmission. All messages have been delivered, so
+/// a stability round purges them, or acknowledgements do in a stack without STABLE.
 fn purged(members: &[Peer]) {
-    let end = Instant::now() + 2 * PATIENCE;
+    let end = Instant::now() + 2 * TIMEOUT;
     loop {
         let kept: Vec<(&str, u64)> = members.iter().map(|m| (m.name.as_str(), kept(m))).collect();
         if kept.iter().all(|k| k.1 == 0) {
@@ -206,35 +206,35 @@ fn purged(members: &[Peer]) {
 }
 
 fn kept(m: &Peer) -> u64 {
-    let answer = m.answers("kept");
+    let answer = m.request("kept");
     let bytes = answer.iter().find_map(|l| l.strip_prefix("kept "));
     bytes.and_then(|b| b.parse().ok()).expect("a number of bytes")
 }
 
-/// Twice the credits of both sides and all the buffers: more than can be sent to one who does not
-/// consume.
+/// Sends twice as much as the credits and buffers of both sides hold to a member that does not
+/// consume. The sender must block until the member resumes.
 fn stopped_consumer(members: &[Peer], slow: &str, sender: &str) {
     const SENT: u64 = 30_000;
     let (slow, sender) = (named(members, slow), named(members, sender));
-    slow.answers("pause");
+    slow.request("pause");
     let load = format!("ucastn {} {SENT} {SIZE}", slow.name);
-    slow.told(&format!("expect unicast {} {}", sender.name, UNICASTS + SENT));
-    sender.told(&load);
+    slow.send_line(&format!("expect unicast {} {}", sender.name, UNICASTS + SENT));
+    sender.send_line(&load);
     let all = sender.prints(&format!("^done {load}$"), Duration::from_secs(4));
     assert!(!all, "{} sent {SENT} messages to {}, which does not consume", sender.name, slow.name);
-    slow.told("resume");
-    sender.has_heard(&format!("^done {load}$"), LOAD);
-    slow.has_heard(&format!("^got unicast {} {} ", sender.name, UNICASTS + SENT), LOAD);
+    slow.send_line("resume");
+    sender.expect_any(&format!("^done {load}$"), LOAD);
+    slow.expect_any(&format!("^got unicast {} {} ", sender.name, UNICASTS + SENT), LOAD);
 }
 
-/// Compares what was sent with what was received everywhere: number, bytes, hash of the contents;
-/// none twice, none out of order.
-pub(crate) fn compared(members: &[Peer], rows: &mut String) {
+/// Compares the count, size and content hash of every stream at its sender and receivers, and
+/// checks that no message was duplicated or reordered. Appends a report row for each stream.
+pub(crate) fn compare_streams(members: &[Peer], rows: &mut String) {
     let reports: BTreeMap<&str, Vec<String>> =
-        members.iter().map(|m| (m.name.as_str(), m.answers("tally"))).collect();
+        members.iter().map(|m| (m.name.as_str(), m.request("tally"))).collect();
     let line = |of: &str, start: &str| -> String {
         let found = reports[of].iter().find_map(|l| l.strip_prefix(start));
-        found.unwrap_or_else(|| panic!("{of} does not say {start:?}")).to_owned()
+        found.unwrap_or_else(|| panic!("{of} did not print {start:?}")).to_owned()
     };
     let mut row = |stream: String, numbers: &str| {
         let n: Vec<&str> = numbers.split(' ').collect();
@@ -255,26 +255,26 @@ pub(crate) fn compared(members: &[Peer], rows: &mut String) {
     }
 }
 
-/// The coordinator leaves, the next one is killed, the third leaves.
+/// The coordinator leaves, its successor is killed, and the third member leaves.
 fn departures(members: Vec<Peer>, names: [&str; 4], table: &mut Table) -> Vec<Peer> {
     let agree = |from: usize, id: usize| {
         for m in &members[from..] {
-            m.hears(&format!("^view {id} {}$", names[from..].join(",")));
+            m.expect_line(&format!("^view {id} {}$", names[from..].join(",")));
         }
     };
-    members[0].told("leave");
-    members[0].hears("^left");
+    members[0].send_line("leave");
+    members[0].expect_line("^left");
     agree(1, 4);
     table.timed(&format!("{} (coordinator) leaves: one view of the others", names[0]));
     members[1].signal("-KILL");
     agree(2, 5);
     table.timed(&format!("{} (coordinator) is killed: one view of the others", names[1]));
     for (from, to) in [(2, 3), (3, 2)] {
-        members[from].told("mcast after");
-        members[to].has_heard(&format!("^multicast {} after", names[from]), PATIENCE);
+        members[from].send_line("mcast after");
+        members[to].expect_any(&format!("^multicast {} after", names[from]), TIMEOUT);
     }
-    members[2].told("leave");
+    members[2].send_line("leave");
     agree(3, 6);
-    table.timed(&format!("{} leaves: {} goes on alone", names[2], names[3]));
+    table.timed(&format!("{} leaves: {} continues alone", names[2], names[3]));
     members
 }

@@ -1,8 +1,8 @@
-//! A member of ours that obeys commands on standard input and reports on standard output, one line
-//! each: the same commands and the same lines as `Peer.java`.
+//! An rgroups member that executes commands from standard input and reports on standard output, one
+//! per line. The commands and the output are those of `Peer.java`.
 //!
-//! It runs in a process of its own, which is this test program once more, started for the one test
-//! `member_process` with its orders in the environment.
+//! The member runs in its own process: this test binary, started again for the single test
+//! `member_process` with the member's arguments in an environment variable.
 
 use crate::cut::Cut;
 use rgroups::{Address, Channel, Config, ConfigLoader, Event, Events, Flags, Message, SendError};
@@ -15,14 +15,15 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 
-/// The variable of the environment with the orders: configuration file, cluster, name, the
-/// multicast port or the hosts, and settings in the form `PROTOCOL.ATTRIBUTE=VALUE`.
-pub(crate) const ORDERS: &str = "RGROUPS_INTEROP_MEMBER";
+/// The environment variable with the member's arguments: configuration file, cluster, name,
+/// multicast port or hosts, and settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
+pub(crate) const MEMBER_ENV: &str = "RGROUPS_INTEROP_MEMBER";
 
-/// Messages that start with their number are checked; shorter ones are shown.
+/// Payloads shorter than this are printed. Longer ones start with a sequence number and are
+/// checked.
 const SHOWN_BELOW: usize = 100;
 
-/// All messages of one sender to one destination: how many, and the hash over their contents.
+/// Statistics and content hash of the messages from one sender to one destination.
 #[derive(Default)]
 struct Stream {
     messages: u64,
@@ -49,32 +50,32 @@ impl Stream {
     }
 }
 
-/// What came and what went.
+/// The record of sent and received messages.
 #[derive(Default)]
-struct Book {
+struct Ledger {
     multicasts: BTreeMap<Address, Stream>,
     unicasts: BTreeMap<Address, Stream>,
     sent: BTreeMap<String, Stream>,
-    /// Multicasts or not, from whom, how many.
+    /// Pending `expect` commands: whether the stream is multicast, its sender and its length.
     expected: Vec<(bool, String, u64)>,
-    /// What others get who ask for the state.
+    /// The state that this member provides.
     state: Vec<u8>,
-    /// Who was ever in the view.
+    /// All members that have appeared in a view, by name.
     known: BTreeMap<String, Address>,
 }
 
-/// Everything that the tasks of the member share.
+/// State shared by the member's tasks.
 #[derive(Clone)]
 struct Member {
     channel: Channel,
-    book: Arc<Mutex<Book>>,
+    ledger: Arc<Mutex<Ledger>>,
     paused: Arc<watch::Sender<bool>>,
     cut: Cut,
 }
 
-/// Does what the orders say, if there are any, and never returns then.
-pub(crate) fn obey_orders() {
-    let Ok(orders) = std::env::var(ORDERS) else { return };
+/// Runs the member and exits the process if `MEMBER_ENV` is set. Otherwise returns immediately.
+pub(crate) fn run_if_requested() {
+    let Ok(args) = std::env::var(MEMBER_ENV) else { return };
     tracing_subscriber::fmt()
         .with_env_filter("warn")
         .with_writer(std::io::stderr)
@@ -84,11 +85,11 @@ pub(crate) fn obey_orders() {
         .init();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(2).enable_all().build().expect("a runtime");
-    runtime.block_on(run(&orders.split(' ').collect::<Vec<_>>()));
+    runtime.block_on(run(&args.split(' ').collect::<Vec<_>>()));
     std::process::exit(0);
 }
 
-/// JGroups' own file, with the properties that it asks for, as its members get them too.
+/// Loads a JGroups configuration file with the same properties that the Java members get.
 fn config(words: &[&str], cut: &Cut) -> Config {
     let file = std::path::Path::new(words[0]).file_name().and_then(|f| f.to_str());
     let udp = !file.is_some_and(|f| f.starts_with("tcp"));
@@ -100,14 +101,14 @@ fn config(words: &[&str], cut: &Cut) -> Config {
             .define("jgroups.tcpping.initial_hosts", words[3])
             .define("jgroups.tcp.port_range", "0"),
     };
-    let file = loader.load(words[0]).expect("a file of JGroups");
+    let file = loader.load(words[0]).expect("a valid JGroups file");
     let discard: ProtocolConfig = DiscardConfig::default().into();
     let plan = file.plan().clone().insert_above(transport, discard);
     let plan = plan.insert_above(transport, cut.protocol());
     words[4..].iter().fold(Config::from_plan(plan), |config, setting| {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         if name == "states" {
-            return config.with_state_protocol(value).expect("a protocol for states");
+            return config.with_state_protocol(value).expect("a state transfer protocol");
         }
         let (protocol, attribute) = name.split_once('.').expect("PROTOCOL.ATTRIBUTE");
         config.set(protocol, attribute, value).expect("a setting")
@@ -117,11 +118,11 @@ fn config(words: &[&str], cut: &Cut) -> Config {
 async fn run(words: &[&str]) {
     let cut = Cut::default();
     let builder = Channel::builder(config(words, &cut)).name(words[2]);
-    say(&format!("versions rgroups {}", env!("CARGO_PKG_VERSION")));
+    emit(&format!("versions rgroups {}", env!("CARGO_PKG_VERSION")));
     let (channel, events) = builder.connect(words[1]).await.expect("a group to join");
-    say("joined");
+    emit("joined");
     let paused = Arc::new(watch::Sender::new(false));
-    let member = Member { channel, book: Arc::default(), paused, cut };
+    let member = Member { channel, ledger: Arc::default(), paused, cut };
     tokio::spawn(member.clone().read(events));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut steady = None;
@@ -131,23 +132,23 @@ async fn run(words: &[&str]) {
             ["steady", "off"] => steady = stopped(steady).await,
             ["steady", pause, size, ..] => {
                 let to: Vec<String> = words[3..].iter().map(|w| (*w).to_owned()).collect();
-                let (stop, told) = watch::channel(false);
+                let (stop, stop_signal) = watch::channel(false);
                 let sender =
-                    member.clone().steadily(number(pause), number(size) as usize, to, told);
+                    member.clone().steadily(number(pause), number(size) as usize, to, stop_signal);
                 steady = Some((stop, tokio::spawn(sender)));
             }
             ["leave"] => {
-                member.channel.close().await.expect("the group lets us go");
-                say("left");
+                member.channel.close().await.expect("the member leaves");
+                emit("left");
                 return;
             }
-            _ => member.obey(&words).await,
+            _ => member.execute(&words).await,
         }
-        say(&format!("done {line}"));
+        emit(&format!("done {line}"));
     }
 }
 
-/// A task that sends, and how to stop it.
+/// The task of the `steady` command, and its stop signal.
 type Steady = Option<(watch::Sender<bool>, tokio::task::JoinHandle<()>)>;
 
 async fn stopped(steady: Steady) -> Steady {
@@ -162,15 +163,15 @@ fn number(word: &str) -> u64 {
     word.parse().expect("a number")
 }
 
-fn say(line: &str) {
+fn emit(line: &str) {
     use std::io::Write;
     let mut out = std::io::stdout().lock();
-    // Whoever started us may be gone; then nobody listens.
+    // The parent process may have exited already.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-/// The contents of a message follow from its number, its sender and its destination.
-/// With a size of 0 it is the number, as text.
+/// Returns a payload derived from the sequence number, the sender and the destination. If `size` is
+/// 0, the payload is the sequence number as text.
 pub(crate) fn contents(number: u64, size: usize, from: &str, to: &str) -> Vec<u8> {
     if size == 0 {
         return format!("{number:08}").into_bytes();
@@ -183,7 +184,7 @@ pub(crate) fn contents(number: u64, size: usize, from: &str, to: &str) -> Vec<u8
     b
 }
 
-/// A stream of one message, as text.
+/// Returns the summary line of a stream that consists of this one payload.
 pub(crate) fn only(payload: &[u8]) -> String {
     let mut stream = Stream::default();
     stream.add(payload);
@@ -191,11 +192,11 @@ pub(crate) fn only(payload: &[u8]) -> String {
 }
 
 impl Member {
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn obey(&self, words: &[&str]) {
+    async fn execute(&self, words: &[&str]) {
         match *words {
             ["mcast", text] => self.post(Message::multicast(text.to_owned())).await,
             ["ucast", to, text] => {
@@ -203,13 +204,13 @@ impl Member {
                 self.post(Message::unicast(to, text.to_owned())).await;
             }
             ["ignore", ref names @ ..] => {
-                let book = self.book();
-                self.cut.ignore(names.iter().map(|name| book.known[*name]));
+                let ledger = self.ledger();
+                self.cut.ignore(names.iter().map(|name| ledger.known[*name]));
             }
             ["beyond", to, text] => {
-                let to = self.book().known[to];
+                let to = self.ledger().known[to];
                 if let Err(e) = self.channel.send(Message::unicast(to, text.to_owned())).await {
-                    say(&format!("refused {text}: {e}"));
+                    emit(&format!("refused {text}: {e}"));
                 }
             }
             ["mcastn", times, size] => self.load("all", number(times), number(size)).await,
@@ -218,36 +219,36 @@ impl Member {
             ["resume"] => drop(self.paused.send_replace(false)),
             ["expect", kind, from, count] => {
                 let expected = (kind == "multicast", from.to_owned(), number(count));
-                self.book().expected.push(expected);
+                self.ledger().expected.push(expected);
                 self.check(kind == "multicast");
             }
             ["state", size] => {
                 let state = contents(0, number(size) as usize, self.channel.name(), "state");
-                say(&format!("state {}", only(&state)));
-                self.book().state = state;
+                emit(&format!("state {}", only(&state)));
+                self.ledger().state = state;
             }
             ["fetch", from] => {
                 let fetched = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
-                let state = fetched.await.expect("a state").expect("somebody else");
-                say(&format!("state {}", only(state.bytes())));
+                let state = fetched.await.expect("a state").expect("another member provides it");
+                emit(&format!("state {}", only(state.bytes())));
             }
             ["tries", from] => {
-                let asked = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
-                match asked.await {
-                    Ok(state) => say(&format!("tried {}", state.map_or(0, |s| s.bytes().len()))),
-                    Err(e) => say(&format!("tried in vain: {e}")),
+                let request = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
+                match request.await {
+                    Ok(state) => emit(&format!("tried {}", state.map_or(0, |s| s.bytes().len()))),
+                    Err(e) => emit(&format!("tried and failed: {e}")),
                 }
             }
             ["tally"] => self.report(),
-            ["kept"] => say(&format!("kept {}", self.kept().await)),
-            ["counter", name] => say(&format!("counter {}", self.counter(name).await)),
+            ["kept"] => emit(&format!("kept {}", self.kept().await)),
+            ["counter", name] => emit(&format!("counter {}", self.counter(name).await)),
             ["credits"] => self.credits().await,
-            ["memory"] => say(&format!("memory {}", resident())),
-            _ => say(&format!("unknown command {}", words.join(" "))),
+            ["memory"] => emit(&format!("memory {}", resident())),
+            _ => emit(&format!("unknown command {}", words.join(" "))),
         }
     }
 
-    /// Nobody, once the member has left or died.
+    /// Returns the address of the named member, or `None` if it is not in the current view.
     fn named(&self, name: &str) -> Option<Address> {
         let view = self.channel.view();
         let is = |m: &Address| self.channel.name_of(*m).as_deref() == Some(name);
@@ -265,7 +266,7 @@ impl Member {
     }
 
     async fn send(&self, to: &str, size: usize) {
-        let next = self.book().sent.entry(to.to_owned()).or_default().messages;
+        let next = self.ledger().sent.entry(to.to_owned()).or_default().messages;
         let payload = contents(next, size, self.channel.name(), to);
         let m = match to {
             "all" => Message::multicast(payload.clone()),
@@ -275,14 +276,14 @@ impl Member {
             },
         };
         match self.channel.send(m).await {
-            // It has left while the message waited for its credit.
+            // The destination left while the message waited for credit.
             Err(SendError::NotMember(_)) => return,
             sent => sent.expect("the channel is open"),
         }
-        self.book().sent.entry(to.to_owned()).or_default().add(&payload);
+        self.ledger().sent.entry(to.to_owned()).or_default().add(&payload);
     }
 
-    /// One multicast and one unicast to each of these, again and again.
+    /// Repeatedly sends one multicast and one unicast to each member of `to`, `pause` ms apart.
     async fn steadily(self, pause: u64, size: usize, to: Vec<String>, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
             self.send("all", size).await;
@@ -296,38 +297,39 @@ impl Member {
     async fn read(self, mut events: Events) {
         let mut paused = self.paused.subscribe();
         loop {
-            paused.wait_for(|p| !p).await.expect("we hold the sender");
+            paused.wait_for(|p| !p).await.expect("the sender is alive");
             match events.next().await {
                 Some(Event::Message(m)) => self.received(&m),
                 Some(Event::View(v)) => {
                     self.names_known(v.members()).await;
                     let names: Vec<String> = v.members().iter().map(|m| self.name(*m)).collect();
                     let pairs = names.iter().cloned().zip(v.members().iter().copied());
-                    self.book().known.extend(pairs);
+                    self.ledger().known.extend(pairs);
                     let kind = if v.is_merge() { "merge" } else { "view" };
-                    say(&format!("{kind} {} {}", v.id().id, names.join(",")));
+                    emit(&format!("{kind} {} {}", v.id().id, names.join(",")));
                 }
                 Some(Event::StateRequested(r)) => {
-                    let state = self.book().state.clone();
+                    let state = self.ledger().state.clone();
                     tokio::spawn(async move {
                         if let Err(e) = r.send(state).await {
-                            say(&format!("gave no state: {e}"));
+                            emit(&format!("failed to provide state: {e}"));
                         }
                     });
                 }
                 Some(Event::FlushIncomplete { of, .. }) => {
-                    let book = self.book();
-                    for (name, _) in book.known.iter().filter(|(_, m)| of.contains(m)) {
-                        say(&format!("tail unknown {name}"));
+                    let ledger = self.ledger();
+                    for (name, _) in ledger.known.iter().filter(|(_, m)| of.contains(m)) {
+                        emit(&format!("tail unknown {name}"));
                     }
                 }
-                Some(other) => say(&format!("event {other:?}")),
-                None => return say("closed"),
+                Some(other) => emit(&format!("event {other:?}")),
+                None => return emit("closed"),
             }
         }
     }
 
-    /// A newcomer may learn the names of others a moment after its first view.
+    /// Waits for the names of `members`, which a joining member may learn just after its first
+    /// view.
     async fn names_known(&self, members: &[Address]) {
         for _ in 0..1_000 {
             if members.iter().all(|m| self.channel.name_of(*m).is_some()) {
@@ -351,49 +353,50 @@ impl Member {
             let kind = if multicast { "multicast" } else { "unicast" };
             let oob = if m.flags().contains(Flags::OOB) { " (oob)" } else { "" };
             let text = m.text().unwrap_or("no text");
-            return say(&format!("{kind} {} {text}{oob}", self.name(from)));
+            return emit(&format!("{kind} {} {text}{oob}", self.name(from)));
         }
-        let mut book = self.book();
-        let streams = if multicast { &mut book.multicasts } else { &mut book.unicasts };
+        let mut ledger = self.ledger();
+        let streams = if multicast { &mut ledger.multicasts } else { &mut ledger.unicasts };
         streams.entry(from).or_default().add(payload);
-        drop(book);
+        drop(ledger);
         self.check(multicast);
     }
 
-    /// Reports the streams that have become as long as expected.
+    /// Reports the streams that have reached their expected length.
     fn check(&self, multicast: bool) {
-        let mut book = self.book();
-        let Book { multicasts, unicasts, expected, .. } = &mut *book;
+        let mut ledger = self.ledger();
+        let Ledger { multicasts, unicasts, expected, .. } = &mut *ledger;
         if expected.is_empty() {
             return;
         }
         let (streams, kind) =
             if multicast { (multicasts, "multicast") } else { (unicasts, "unicast") };
         expected.retain(|(is_multicast, from, count)| {
-            let there = |(m, s): &(&Address, &Stream)| {
+            let is_complete = |(m, s): &(&Address, &Stream)| {
                 s.messages >= *count && self.channel.name_of(**m).as_ref() == Some(from)
             };
-            let found = streams.iter().find(there).filter(|_| *is_multicast == multicast);
+            let found = streams.iter().find(is_complete).filter(|_| *is_multicast == multicast);
             if let Some((_, stream)) = found {
-                say(&format!("got {kind} {from} {}", stream.show()));
+                emit(&format!("got {kind} {from} {}", stream.show()));
             }
             found.is_none()
         });
     }
 
     fn report(&self) {
-        let book = self.book();
-        for (kind, streams) in [("multicast", &book.multicasts), ("unicast", &book.unicasts)] {
+        let ledger = self.ledger();
+        for (kind, streams) in [("multicast", &ledger.multicasts), ("unicast", &ledger.unicasts)] {
             for (m, s) in streams {
-                say(&format!("tally {kind} {} {}", self.name(*m), s.show()));
+                emit(&format!("tally {kind} {} {}", self.name(*m), s.show()));
             }
         }
-        for (to, s) in &book.sent {
-            say(&format!("sent {to} {}", s.show()));
+        for (to, s) in &ledger.sent {
+            emit(&format!("sent {to} {}", s.show()));
         }
     }
 
-    /// How often and how long sends waited for credit: protocol, number, microseconds on average.
+    /// Prints the number of waits for credit and their average duration in microseconds, by
+    /// protocol.
     async fn credits(&self) {
         let all = self.channel.inspect().await.expect("the channel is open").counters;
         let of = |protocol: &str, name: &str| {
@@ -402,17 +405,17 @@ impl Member {
         for protocol in ["MFC", "UFC"] {
             let blockings = of(protocol, "number_of_blockings");
             let average = of(protocol, "average_time_blocked_us");
-            say(&format!("credits {protocol} {blockings} {average}"));
+            emit(&format!("credits {protocol} {blockings} {average}"));
         }
     }
 
-    /// The sum of all counters of this name.
+    /// Returns the sum of all counters with this name.
     async fn counter(&self, name: &str) -> u64 {
         let all = self.channel.inspect().await.expect("the channel is open").counters;
         all.iter().filter(|c| c.1 == name).map(|c| c.2).sum()
     }
 
-    /// How many bytes are kept for retransmission.
+    /// Returns the number of bytes retained for retransmission.
     async fn kept(&self) -> u64 {
         let all = self.channel.inspect().await.expect("the channel is open").counters;
         let is =
@@ -421,7 +424,7 @@ impl Member {
     }
 }
 
-/// The memory that this process has for itself, without pages of its program file, in bytes.
+/// Returns the anonymous resident memory of this process, in bytes.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|l| l.strip_prefix("RssAnon:"));

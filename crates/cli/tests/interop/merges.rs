@@ -1,14 +1,19 @@
-//! Two members of each kind, cut into two halves of one member of each kind, and healed, again and
-//! again, while everybody sends. `RGROUPS_MERGES=20 cargo test -p rgroups-cli --test interop merges`
+//! Repeatedly partitions two Java and two Rust members into mixed halves and heals the partition,
+//! while all members send.
+//!
+//! ```text
+//! RGROUPS_MERGES=20 cargo test -p rgroups-cli --features full --test interop merges
+//! ```
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Quick to suspect and to merge; Java takes milliseconds, and has derived its check interval, 1.6
-/// times the longest, from its file before it hears of these.
+/// Settings for fast suspicion and merging, in milliseconds as Java requires. Java derives
+/// `check_interval` (1.6 times `max_interval`) from its file before these apply, so `JAVA` sets it
+/// explicitly.
 const SETTINGS: [&str; 4] = [
     "FD_ALL3.timeout=3000",
     "FD_ALL3.interval=1000",
@@ -18,8 +23,8 @@ const SETTINGS: [&str; 4] = [
 
 const JAVA: [&str; 1] = ["MERGE3.check_interval=4800"];
 
-/// Orders of joining. The halves are those of J1 and of J2, each with its R; a half is led by
-/// whoever of it joined first, and the merge by one of the two leaders.
+/// Join orders. The halves are {J1, R1} and {J2, R2}. The coordinator of a half is the member that
+/// joined first, and one of the two coordinators leads the merge.
 const ORDERS: [[&str; 4]; 4] = [
     ["J1", "J2", "R1", "R2"],
     ["R1", "R2", "J1", "J2"],
@@ -27,8 +32,8 @@ const ORDERS: [[&str; 4]; 4] = [
     ["R1", "J2", "J1", "R2"],
 ];
 
-/// In one group, after which the next one is started with another order.
-const ROUNDS_OF_A_GROUP: usize = 5;
+/// Rounds per group. The next group uses another join order.
+const ROUNDS_PER_GROUP: usize = 5;
 
 #[test]
 fn merges_of_halves_over_tcp() {
@@ -45,41 +50,42 @@ fn run(stack: &'static str) {
     let rounds: usize = rounds.map_or(2, |r| r.parse().expect("RGROUPS_MERGES is a number"));
     let mut table = Table::new(&format!("merges-{stack}"));
     table.line(&format!(
-        "{stack}.xml, FD_ALL3 timeout 3 s, MERGE3 1 to 3 s. Two halves of a Java and a Rust member \
-         each hear nothing of each other (DISCARD), until each half has a view of its own, and are \
-         healed. Cut: until each half has its view. Healed: until everybody has the one MergeView. \
-         All four send a multicast and three unicasts every 20 ms all the while.\n\n\
-         In each round: one MergeView everywhere and no other view; no multicast that was sent while \
-         apart crosses, and both members of the other half begin with the same one; from then on \
-         everything arrives once and in order, in all directions; and nothing is missing within a \
-         half. While apart, each also sends a unicast to each member that its view excludes. Ours are \
-         refused at once. JGroups sends them, and again after the merge, as it keeps its connections: \
-         the last two columns count those of two that Java members deliver, and of two that ours do \
-         ([decision 033](../decisions/033-unicasts-of-the-time-apart.md)).\n"
+        "{stack}.xml, FD_ALL3 timeout 3 s, MERGE3 1 to 3 s. Two halves, each with a Java and a \
+         Rust member, drop each other's traffic (DISCARD) until each has its own view, and are \
+         then healed. Cut: time until each half has its view. Healed: time until all members \
+         have the MergeView. Each member sends a multicast and three unicasts every 20 ms.\
+         \n\n\
+         Each round checks that all members install one MergeView and no other view, that no \
+         multicast sent during the partition crosses it, that both members of the other half \
+         resume at the same multicast, that later messages arrive once and in order, and that \
+         nothing is lost within a half. During the partition, each member also sends a unicast \
+         to each member outside its view. rgroups refuses these immediately. JGroups keeps its \
+         connections and retransmits them after the merge. The last two columns count those \
+         delivered at Java and at Rust members, out of two each (decision 033).\n"
     ));
     table.line(
-        "| round | halves, their leaders first | cut | healed | led by | late to Java | to ours |",
+        "| round | halves, coordinator first | cut | healed | led by | late at Java | at Rust |",
     );
     table.line("|---|---|---|---|---|---|---|");
     let mut healed = Vec::new();
-    let (mut seen, mut said) = (BTreeMap::<String, u64>::new(), Vec::new());
-    // Few rounds are of two groups as well, so that both kinds lead.
-    let of_a_group = ROUNDS_OF_A_GROUP.min(rounds.div_ceil(2));
-    for first in (0..rounds).step_by(of_a_group) {
+    let (mut seen, mut member_versions) = (BTreeMap::<String, u64>::new(), Vec::new());
+    // Even a short run uses two groups, so that both Java and Rust lead a merge.
+    let per_group = ROUNDS_PER_GROUP.min(rounds.div_ceil(2));
+    for first in (0..rounds).step_by(per_group) {
         let Some(world) = World::new(stack) else { return };
-        let members = group(&world, ORDERS[first / of_a_group % ORDERS.len()]);
-        for round in first..rounds.min(first + of_a_group) {
+        let members = group(&world, ORDERS[first / per_group % ORDERS.len()]);
+        for round in first..rounds.min(first + per_group) {
             let took = Round::new(&members, round).run(&mut table);
             println!("{stack}: round {round} healed in {took:?}");
             healed.push(took);
         }
         for m in &members {
-            m.answers("steady off");
+            m.request("steady off");
         }
         for (kind, count) in warnings(&members) {
             *seen.entry(kind).or_default() += count;
         }
-        said = versions(&members);
+        member_versions = versions(&members);
     }
     let slowest = healed.iter().max().expect("a round").as_secs_f64();
     let average = healed.iter().sum::<Duration>().as_secs_f64() / healed.len() as f64;
@@ -88,10 +94,10 @@ fn run(stack: &'static str) {
     for (kind, count) in seen {
         table.line(&format!("| {kind} | {count} |"));
     }
-    table.write(&said);
+    table.print(&member_versions);
 }
 
-/// The four, who send numbered messages to all and to each other.
+/// Starts the four members, which send numbered multicasts and unicasts continuously.
 fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
     for (place, name) in names.iter().enumerate() {
@@ -100,27 +106,27 @@ fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
             false => world.stock_rust(name, place as u16, &SETTINGS),
         });
         for m in &members {
-            m.hears(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
         }
     }
     for m in &members {
         let others: Vec<&str> = names.into_iter().filter(|n| *n != m.name).collect();
-        m.told(&format!("steady 20 0 {}", others.join(" ")));
+        m.send_line(&format!("steady 20 0 {}", others.join(" ")));
     }
     members
 }
 
-/// Numbers of messages, by kind (`multicast` or `unicast`) and sender.
+/// Sequence numbers of delivered messages, by kind (`multicast` or `unicast`) and sender.
 type Numbers<'a> = BTreeMap<(&'a str, &'a str), Vec<u64>>;
 
-/// A cut and its end.
+/// One partition and merge.
 struct Round<'a> {
     members: &'a [Peer],
     number: usize,
-    /// How many lines each has printed before it, and how many when it was healed.
+    /// Each member's output line count before the partition (`began`) and at healing (`healed`).
     began: Vec<usize>,
     healed: Vec<usize>,
-    /// What each had sent when it was healed, and when all were together again.
+    /// Each member's send counts at healing (`sent_apart`) and after the merge (`sent_together`).
     sent_apart: Vec<BTreeMap<String, u64>>,
     sent_together: Vec<BTreeMap<String, u64>>,
 }
@@ -128,35 +134,35 @@ struct Round<'a> {
 impl<'a> Round<'a> {
     fn new(members: &'a [Peer], number: usize) -> Self {
         let (healed, sent_apart, sent_together) = Default::default();
-        Round { members, number, began: places(members), healed, sent_apart, sent_together }
+        Round { members, number, began: line_counts(members), healed, sent_apart, sent_together }
     }
 
     fn run(mut self, table: &mut Table) -> Duration {
         let cut = Instant::now();
         for m in self.members {
-            m.answers(&format!("ignore {}", self.others(m, false).join(" ")));
+            m.request(&format!("ignore {}", self.others(m, false).join(" ")));
         }
         for m in self.members {
-            m.hears(&format!(" {}$", self.half(m).join(",")));
+            m.expect_line(&format!(" {}$", self.half(m).join(",")));
         }
         let cut = cut.elapsed();
         for m in self.members {
             for to in self.others(m, false) {
-                m.answers(&format!("beyond {to} beyond-{}", self.number));
+                m.request(&format!("beyond {to} beyond-{}", self.number));
             }
         }
-        self.healed = places(self.members);
+        self.healed = line_counts(self.members);
         self.sent_apart = self.members.iter().map(sent).collect();
         let healed = Instant::now();
-        self.members.iter().for_each(|m| m.told("ignore"));
-        let merged: Vec<String> = self.members.iter().map(|m| m.hears("^merge ")).collect();
+        self.members.iter().for_each(|m| m.send_line("ignore"));
+        let merged: Vec<String> = self.members.iter().map(|m| m.expect_line("^merge ")).collect();
         let healed = healed.elapsed();
         self.traffic_flows();
-        let [to_java, to_ours] = self.check(&merged);
+        let [to_java, to_rust] = self.check(&merged);
         let halves: Vec<String> = self.halves().iter().map(|h| h.join(", ")).collect();
         let leader = merged[0].split([' ', ',']).nth(2).expect("a member");
         table.line(&format!(
-            "| {} | {} / {} | {:.1} s | {:.1} s | {leader} | {to_java} | {to_ours} |",
+            "| {} | {} / {} | {:.1} s | {:.1} s | {leader} | {to_java} | {to_rust} |",
             self.number + 1,
             halves[0],
             halves[1],
@@ -166,7 +172,7 @@ impl<'a> Round<'a> {
         healed
     }
 
-    /// The half of `m`, in the order of joining.
+    /// Returns the half that contains `m`, in join order.
     fn half(&self, m: &Peer) -> Vec<&str> {
         let same = |o: &&Peer| o.name[1..] == m.name[1..];
         self.members.iter().filter(same).map(|o| o.name.as_str()).collect()
@@ -179,30 +185,31 @@ impl<'a> Round<'a> {
         [first, second]
     }
 
-    /// The others in the half of `m`, or those in the other half.
+    /// Returns the other members of `m`'s half if `here` is true, otherwise the other half.
     fn others(&self, m: &Peer, here: bool) -> Vec<&str> {
         let half = self.half(m);
         let names = self.members.iter().map(|o| o.name.as_str()).filter(|o| *o != m.name);
         names.filter(|o| half.contains(o) == here).collect()
     }
 
-    /// Everybody gets what is sent from now on, in all directions.
+    /// Waits until new messages arrive in all directions.
     fn traffic_flows(&mut self) {
         self.sent_together = self.members.iter().map(sent).collect();
         for (from, sent) in self.members.iter().zip(&self.sent_together) {
             for to in self.members {
                 let later = format!("{} {:08}", from.name, sent["all"] + 10);
-                to.has_heard(&format!("^multicast {later}"), PATIENCE);
+                to.expect_any(&format!("^multicast {later}"), TIMEOUT);
                 if let Some(n) = sent.get(&to.name) {
                     let later = format!("{} {:08}", from.name, n + 10);
-                    to.has_heard(&format!("^unicast {later}"), PATIENCE);
+                    to.expect_any(&format!("^unicast {later}"), TIMEOUT);
                 }
             }
         }
     }
 
-    /// How many unicasts of Java members are delivered, to Java members and to ours, that were sent
-    /// when the view excluded their receiver: JGroups keeps its connections. Of ours there are none.
+    /// Checks the views and deliveries of the round. Returns how many unicasts to a receiver
+    /// outside the sender's view were delivered at Java and at Rust members. Only Java members send
+    /// them, because JGroups keeps its connections.
     fn check(&self, merged: &[String]) -> [u64; 2] {
         let (mut cuts, mut late) = (BTreeMap::new(), [0; 2]);
         for (i, m) in self.members.iter().enumerate() {
@@ -212,11 +219,11 @@ impl<'a> Round<'a> {
             let views: Vec<&String> = together.iter().filter(|l| is_view(l)).collect();
             assert_eq!(views, [&merged[0]], "{}: one MergeView and no other view", m.name);
             let merges = apart.iter().filter(|l| l.starts_with("merge ")).count();
-            assert_eq!(merges, 0, "{}: a merge while apart", m.name);
-            let told = lines[self.began[i]..].iter().filter(|l| l.starts_with("unicast "));
-            for line in told.filter(|l| l.contains(" beyond-")) {
+            assert_eq!(merges, 0, "{}: merge during the partition", m.name);
+            let delivered = lines[self.began[i]..].iter().filter(|l| l.starts_with("unicast "));
+            for line in delivered.filter(|l| l.contains(" beyond-")) {
                 let from_java = line.starts_with("unicast J");
-                assert!(from_java, "{}: {line}: sent when the view excluded it", m.name);
+                assert!(from_java, "{}: {line}: sent to a member outside the view", m.name);
                 late[usize::from(!m.name.starts_with('J'))] += 1;
             }
             let (before, after) = (numbers(apart), numbers(together));
@@ -224,35 +231,41 @@ impl<'a> Round<'a> {
                 let of = |kind, numbers: &Numbers| {
                     numbers.get(&(kind, from.name.as_str())).cloned().unwrap_or_default()
                 };
-                let what = format!("{}, of {}", m.name, from.name);
+                let context = format!("{}, of {}", m.name, from.name);
                 let multicasts = [of("multicast", &before), of("multicast", &after)];
                 let unicasts = [of("unicast", &before), of("unicast", &after)];
                 if self.half(m).contains(&from.name.as_str()) {
-                    unbroken(&multicasts.concat(), &format!("multicasts to {what}"));
+                    assert_contiguous(&multicasts.concat(), &format!("multicasts to {context}"));
                     if from.name != m.name {
-                        unbroken(&unicasts.concat(), &format!("unicasts to {what}"));
+                        assert_contiguous(&unicasts.concat(), &format!("unicasts to {context}"));
                     }
                     continue;
                 }
-                unbroken(&multicasts[0], &format!("multicasts to {what}, before"));
-                unbroken(&multicasts[1], &format!("multicasts to {what}, after"));
+                assert_contiguous(&multicasts[0], &format!("multicasts to {context}, before"));
+                assert_contiguous(&multicasts[1], &format!("multicasts to {context}, after"));
                 let (first, apart) = (multicasts[1][0], self.sent_apart[s]["all"]);
-                assert!(first >= apart, "{what}: {first} was sent before {apart}, while apart");
+                assert!(
+                    first >= apart,
+                    "{context}: {first} was sent before {apart}, during the partition"
+                );
                 let same = *cuts.entry((from.name.as_str(), &m.name[1..])).or_insert(first);
-                assert_eq!(first, same, "{what}: others began with another one");
+                assert_eq!(first, same, "{context}: receivers resumed at different multicasts");
                 let ordered = unicasts.concat().windows(2).all(|w| w[0] < w[1]);
-                assert!(ordered, "unicasts to {what}: {unicasts:?}");
+                assert!(ordered, "unicasts to {context}: {unicasts:?}");
                 let later = self.sent_together[s][&m.name];
                 let later = unicasts[1].iter().copied().filter(|n| *n >= later);
-                unbroken(&later.collect::<Vec<_>>(), &format!("unicasts to {what}, after"));
+                assert_contiguous(
+                    &later.collect::<Vec<_>>(),
+                    &format!("unicasts to {context}, after"),
+                );
             }
         }
         late
     }
 }
 
-/// How many lines each has printed.
-fn places(members: &[Peer]) -> Vec<usize> {
+/// Returns each member's output line count.
+fn line_counts(members: &[Peer]) -> Vec<usize> {
     members.iter().map(|m| m.lines().len()).collect()
 }
 
@@ -260,9 +273,9 @@ fn is_view(line: &str) -> bool {
     line.starts_with("view ") || line.starts_with("merge ")
 }
 
-/// How many messages it has sent to all and to each.
+/// Returns the number of messages that `m` has sent, by destination (`all` for multicasts).
 fn sent(m: &Peer) -> BTreeMap<String, u64> {
-    let answer = m.answers("tally");
+    let answer = m.request("tally");
     let lines = answer.iter().filter_map(|l| l.strip_prefix("sent "));
     let words = lines.map(|l| l.split(' ').collect::<Vec<_>>());
     words.map(|w| (w[0].to_owned(), w[1].parse().expect("a number"))).collect()
@@ -281,8 +294,8 @@ fn numbers(lines: &[String]) -> Numbers<'_> {
     numbers
 }
 
-/// None is missing, and none comes twice.
-fn unbroken(numbers: &[u64], what: &str) {
+/// Asserts that the sequence numbers have no gap and no duplicate.
+fn assert_contiguous(numbers: &[u64], context: &str) {
     let gap = numbers.windows(2).find(|w| w[1] != w[0] + 1);
-    assert_eq!(gap, None, "{what}");
+    assert_eq!(gap, None, "{context}");
 }

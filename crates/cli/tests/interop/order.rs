@@ -1,12 +1,12 @@
-//! SEQUENCER: two members of each kind multicast, all at once, and the sequencer is killed.
+//! SEQUENCER: two Java and two Rust members multicast concurrently, and the sequencer is killed.
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The first is the sequencer, the second follows.
+/// Join orders. The first member is the sequencer, and the second is its successor.
 const ORDERS: [[&str; 4]; 4] = [
     ["J1", "R1", "J2", "R2"],
     ["R1", "J1", "J2", "R2"],
@@ -14,15 +14,15 @@ const ORDERS: [[&str; 4]; 4] = [
     ["R1", "R2", "J1", "J2"],
 ];
 
-/// How many multicasts of each member are delivered before the sequencer is killed, and again after
-/// the view without it.
+/// Multicasts per member that are delivered before the sequencer is killed, and again after the
+/// next view.
 const LOAD: u64 = 300;
 
 /// A multicast: its sender and its sequence number.
 type Multicast = (String, u64);
 
 #[test]
-fn one_order_in_a_mixed_group_whose_sequencer_is_killed() {
+fn mixed_group_keeps_total_order_on_sequencer_crash() {
     let mut table = Table::new("order");
     table.line(
         "SEQUENCER above MFC and UFC. All four members multicast every millisecond or two. After 300 \
@@ -35,10 +35,10 @@ fn one_order_in_a_mixed_group_whose_sequencer_is_killed() {
     );
     table.line(
         "| stack | members, the sequencer first | delivered by all three | of the sequencer | view after \
-         | missing at Java | at ours | pairs that differ |",
+         | missing at Java | at Rust | pairs that differ |",
     );
     table.line("|---|---|---|---|---|---|---|---|");
-    let (mut seen, mut said) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
+    let (mut seen, mut member_versions) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
     for stack in ["udp", "tcp"] {
         for names in ORDERS {
             let Some(world) = World::new(stack) else { return };
@@ -47,14 +47,14 @@ fn one_order_in_a_mixed_group_whose_sequencer_is_killed() {
             for (kind, count) in warnings(&members) {
                 *seen.entry(kind).or_default() += count;
             }
-            said.extend(versions(&members));
+            member_versions.extend(versions(&members));
         }
     }
     table.line("\n| warnings | |\n|---|---|");
     for (kind, count) in seen {
         table.line(&format!("| {kind} | {count} |"));
     }
-    table.write(&said.into_iter().collect::<Vec<_>>());
+    table.print(&member_versions.into_iter().collect::<Vec<_>>());
 }
 
 fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
@@ -65,7 +65,7 @@ fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
             false => world.rust(name, place as u16),
         });
         for m in &members {
-            m.hears(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
         }
     }
     members
@@ -73,7 +73,7 @@ fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
 
 fn run(stack: &str, members: &[Peer], table: &mut Table) {
     for m in members {
-        m.told("steady 1 0");
+        m.send_line("steady 1 0");
     }
     let names: Vec<&str> = members.iter().map(|m| m.name.as_str()).collect();
     let survivors = &members[1..];
@@ -84,7 +84,7 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
     members[0].signal("-KILL");
     let killed = Instant::now();
     for m in survivors {
-        m.hears(&format!("^view 4 {}$", names[1..].join(",")));
+        m.expect_line(&format!("^view 4 {}$", names[1..].join(",")));
     }
     let view = killed.elapsed();
     // One more than `sent` reports: a send may be in progress.
@@ -97,31 +97,31 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
         await_delivery(survivors, from, first_new[from.name.as_str()] + LOAD);
     }
     for m in survivors {
-        m.answers("steady off");
+        m.request("steady off");
     }
     for from in survivors {
-        // A last one, which comes behind all others of its sender.
-        from.answers("mcastn 1 0");
+        // A final multicast, which is delivered after all others from its sender.
+        from.request("mcastn 1 0");
         await_delivery(survivors, from, sent(from) - 1);
     }
-    let heard: Vec<(&str, Vec<Multicast>)> =
+    let deliveries: Vec<(&str, Vec<Multicast>)> =
         survivors.iter().map(|m| (m.name.as_str(), multicasts(m))).collect();
-    let what = format!("{stack}, {names:?}");
-    let (mut at_java, mut at_ours) = (0, 0);
-    for (m, (name, all)) in survivors.iter().zip(&heard) {
+    let context = format!("{stack}, {names:?}");
+    let (mut at_java, mut missing_at_rust) = (0, 0);
+    for (m, (name, all)) in survivors.iter().zip(&deliveries) {
         let unique: BTreeSet<_> = all.iter().collect();
-        assert_eq!(unique.len(), all.len(), "{what}: {name} has some twice");
+        assert_eq!(unique.len(), all.len(), "{context}: {name} delivered duplicates");
         for from in survivors {
             let of: Vec<u64> =
                 all.iter().filter(|(f, _)| *f == from.name).map(|(_, n)| *n).collect();
-            assert!(of.is_sorted(), "{what}: {name} has those of {} out of order", from.name);
+            assert!(of.is_sorted(), "{context}: {name} reordered the messages of {}", from.name);
             let lacks = of.windows(2).map(|w| w[1] - w[0] - 1).sum::<u64>();
             match name.starts_with('J') {
                 true => at_java += lacks,
                 false => {
                     for n in of.windows(2).flat_map(|w| w[0] + 1..w[1]) {
                         let lacking = (from.name.clone(), n);
-                        let have: Vec<_> = heard
+                        let have: Vec<_> = deliveries
                             .iter()
                             .filter(|(_, all)| all.contains(&lacking))
                             .map(|h| h.0)
@@ -130,10 +130,10 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
                             !have.is_empty() && have.iter().all(|h| h.starts_with('J'));
                         assert!(
                             java_alone && reported_unknown_tail(m, names[0]),
-                            "{what}: {name} lacks {lacking:?}, {have:?} have it"
+                            "{context}: {name} lacks {lacking:?}, {have:?} have it"
                         );
                     }
-                    at_ours += lacks;
+                    missing_at_rust += lacks;
                 }
             }
         }
@@ -141,63 +141,63 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
     let mut rust = survivors.iter().filter(|m| m.name.starts_with('R'));
     let reported = rust.all(|m| reported_unknown_tail(m, names[0]));
     let mut differing = 0;
-    for (i, (a, of_a)) in heard.iter().enumerate() {
-        for (b, of_b) in &heard[i + 1..] {
+    for (i, (a, of_a)) in deliveries.iter().enumerate() {
+        for (b, of_b) in &deliveries[i + 1..] {
             let excused = reported && (a.starts_with('J') || b.starts_with('J'));
             let difference = first_difference(of_a, of_b, |m| excused && in_flight(m));
-            assert_eq!(difference, None, "{what}: the orders of {a} and {b}");
+            assert_eq!(difference, None, "{context}: the orders of {a} and {b}");
             differing += usize::from(first_difference(of_a, of_b, |_| false).is_some());
         }
     }
     let of_sequencer = |all: &[Multicast]| -> BTreeSet<u64> {
         all.iter().filter(|(f, _)| f == names[0]).map(|(_, n)| *n).collect()
     };
-    let ours = heard.iter().filter(|(name, _)| name.starts_with('R'));
-    let ours: BTreeSet<_> = ours.map(|(_, all)| of_sequencer(all)).collect();
-    assert_eq!(ours.len(), 1, "{what}: ours have other messages of the sequencer");
+    let rust_tails = deliveries.iter().filter(|(name, _)| name.starts_with('R'));
+    let rust_tails: BTreeSet<_> = rust_tails.map(|(_, all)| of_sequencer(all)).collect();
+    assert_eq!(rust_tails.len(), 1, "{context}: Rust members delivered different tails");
     let common = delivered_by_all(survivors);
     let of_first = common.iter().filter(|(f, _)| f == names[0]).count();
-    assert!(of_first > 100, "{what}: {of_first} messages of the sequencer");
+    assert!(of_first > 100, "{context}: {of_first} messages of the sequencer");
     table.line(&format!(
-        "| {stack} | {} | {} | {of_first} | {:.1} s | {at_java} | {at_ours} | {differing} |",
+        "| {stack} | {} | {} | {of_first} | {:.1} s | {at_java} | {missing_at_rust} | {differing} |",
         names.join(", "),
         common.len(),
         view.as_secs_f64(),
     ));
 }
 
-/// The sequencer's last message reaches the Rust members only. The Java member forwards it again, and
-/// by then the next sequencer has ordered a message of its own.
+/// The sequencer's last message reaches only the Rust members. The Java member forwards it again,
+/// but by then the next sequencer has ordered a message of its own.
 #[test]
-fn a_java_survivor_that_missed_the_tail_reorders_it_and_rust_members_report_that() {
+fn tail_missed_by_java_is_reordered_and_reported() {
     let Some(world) = World::new("tcp") else { return };
     let members = group(&world.with_total_order(), ORDERS[0]);
     let [j1, r1, j2, r2] = &members[..] else { unreachable!("four members") };
-    j2.answers("ignore J1");
-    // This send blocks until the message comes back.
-    j2.told("mcastn 1 0");
+    j2.request("ignore J1");
+    // This send blocks until the sender delivers its own message.
+    j2.send_line("mcastn 1 0");
     for m in [r1, r2] {
-        m.hears("^multicast J2 ");
-        m.answers("ignore J1");
+        m.expect_line("^multicast J2 ");
+        m.request("ignore J1");
     }
-    r1.answers("mcastn 1 0");
-    j1.hears("^multicast R1 ");
+    r1.request("mcastn 1 0");
+    j1.expect_line("^multicast R1 ");
     assert_failover_orders(&members, ["J2", "R1"], ["R1", "J2"]);
 }
 
-/// The sequencer's last messages reach the Java member only. It discards what it has delivered, and
+/// The sequencer's last messages reach only the Java member. It discards delivered messages, and
 /// JGroups has no request for its delivery order, so no other member can reproduce that order.
 #[test]
-fn a_tail_that_only_java_received_is_reordered_and_rust_members_report_that() {
+fn tail_only_at_java_is_reordered_and_reported() {
     let Some(world) = World::new("tcp") else { return };
     let members = group(&world.with_total_order(), ORDERS[0]);
     let [_, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     for m in [r1, r2] {
-        m.answers("ignore J1");
+        m.request("ignore J1");
     }
     for m in [r2, r1] {
-        m.answers("mcastn 1 0");
-        j2.hears(&format!("^multicast {} ", m.name));
+        m.request("mcastn 1 0");
+        j2.expect_line(&format!("^multicast {} ", m.name));
     }
     assert_failover_orders(&members, ["R1", "R2"], ["R2", "R1"]);
 }
@@ -206,9 +206,9 @@ fn a_tail_that_only_java_received_is_reordered_and_rust_members_report_that() {
 fn assert_failover_orders(members: &[Peer], at_rust: [&str; 2], at_java: [&str; 2]) {
     members[0].signal("-KILL");
     for m in &members[1..] {
-        m.has_heard("^view 4 ", PATIENCE);
+        m.expect_any("^view 4 ", TIMEOUT);
         for from in at_rust {
-            m.has_heard(&format!("^multicast {from} "), PATIENCE);
+            m.expect_any(&format!("^multicast {from} "), TIMEOUT);
         }
         let senders: Vec<String> = multicasts(m).into_iter().map(|(from, _)| from).collect();
         let java = m.name.starts_with('J');
@@ -217,7 +217,8 @@ fn assert_failover_orders(members: &[Peer], at_rust: [&str; 2], at_java: [&str; 
     }
 }
 
-/// Whether a Rust member reported `FlushIncomplete` for the sequencer before the view without it.
+/// Returns whether a Rust member reported `FlushIncomplete` for the sequencer before the view
+/// without it.
 fn reported_unknown_tail(m: &Peer, sequencer: &str) -> bool {
     let event = format!("tail unknown {sequencer}");
     m.lines().iter().take_while(|l| !l.starts_with("view 4 ")).any(|l| *l == event)
@@ -226,7 +227,7 @@ fn reported_unknown_tail(m: &Peer, sequencer: &str) -> bool {
 /// Waits until all of `members` have delivered multicast `number` of `from`.
 fn await_delivery(members: &[Peer], from: &Peer, number: u64) {
     for m in members {
-        m.has_heard(&format!("^multicast {} {number:08}", from.name), PATIENCE);
+        m.expect_any(&format!("^multicast {} {number:08}", from.name), TIMEOUT);
     }
 }
 
@@ -235,33 +236,34 @@ fn delivered_by_all(members: &[Peer]) -> BTreeSet<Multicast> {
     sets.reduce(|a, b| &a & &b).unwrap_or_default()
 }
 
-/// The first position at which two members disagree, among the messages that both delivered and
-/// that are not `ignored`.
+/// Returns the first position at which two members disagree, among the messages that both delivered
+/// and that are not `ignored`.
 fn first_difference<'a>(
     a: &'a [Multicast],
     b: &'a [Multicast],
     ignored: impl Fn(&Multicast) -> bool,
 ) -> Option<(&'a Multicast, &'a Multicast)> {
     let (in_a, in_b) = (BTreeSet::from_iter(a), BTreeSet::from_iter(b));
-    let compared = |m: &&Multicast| in_a.contains(m) && in_b.contains(m) && !ignored(m);
-    a.iter().filter(compared).zip(b.iter().filter(compared)).find(|(x, y)| x != y)
+    let is_compared = |m: &&Multicast| in_a.contains(m) && in_b.contains(m) && !ignored(m);
+    a.iter().filter(is_compared).zip(b.iter().filter(is_compared)).find(|(x, y)| x != y)
 }
 
-/// How many messages it has sent to all.
+/// Returns the number of multicasts that `m` has sent.
 fn sent(m: &Peer) -> u64 {
-    let answer = m.answers("tally");
+    let answer = m.request("tally");
     let all = answer.iter().find_map(|l| l.strip_prefix("sent all "));
     let count = all.and_then(|l| l.split(' ').next());
-    count.expect("it has sent some").parse().expect("a number")
+    count.expect("a count of sent multicasts").parse().expect("a number")
 }
 
-/// What it has delivered to all, in order.
+/// Returns the multicasts that `m` has delivered, in order.
 fn multicasts(m: &Peer) -> Vec<Multicast> {
     let lines = m.lines();
-    let told = lines.iter().filter_map(|l| l.strip_prefix("multicast "));
-    told.filter_map(|l| {
-        let (from, number) = l.split_once(' ')?;
-        Some((from.to_owned(), number.parse().ok()?))
-    })
-    .collect()
+    let delivered = lines.iter().filter_map(|l| l.strip_prefix("multicast "));
+    delivered
+        .filter_map(|l| {
+            let (from, number) = l.split_once(' ')?;
+            Some((from.to_owned(), number.parse().ok()?))
+        })
+        .collect()
 }

@@ -1,10 +1,10 @@
-//! One member of each kind.
+//! Groups of one Java and one Rust member.
 
 use crate::peer::Peer;
 use crate::world::World;
 use std::time::Duration;
 
-/// Who starts the group.
+/// The member that founds the group.
 #[derive(Clone, Copy, PartialEq)]
 enum First {
     Java,
@@ -13,17 +13,17 @@ enum First {
 
 const FIRSTS: [First; 2] = [First::Java, First::Rust];
 
-/// A Java member "J" and a Rust member "R" in one view.
+/// Starts a Java member "J" and a Rust member "R", and waits for the common view.
 fn pair(world: &World, first: First) -> (Peer, Peer) {
     let (java, rust) = match first {
         First::Java => {
             let java = world.java("J");
-            java.hears("^joined");
+            java.expect_line("^joined");
             (java, world.chat("R"))
         }
         First::Rust => {
             let rust = world.chat("R");
-            rust.hears("|0] (1) [R]");
+            rust.expect_line("|0] (1) [R]");
             (world.java("J"), rust)
         }
     };
@@ -31,8 +31,8 @@ fn pair(world: &World, first: First) -> (Peer, Peer) {
         First::Java => ("^view 1 J,R", "[J|1] (2) [J, R]"),
         First::Rust => ("^view 1 R,J", "[R|1] (2) [R, J]"),
     };
-    java.hears(in_java);
-    rust.hears(in_rust);
+    java.expect_line(in_java);
+    rust.expect_line(in_rust);
     (java, rust)
 }
 
@@ -49,21 +49,21 @@ fn on_every_pair(case: fn(&World, Peer, Peer)) {
 #[test]
 fn messages_of_every_kind_arrive_both_ways() {
     on_every_pair(|world, java, rust| {
-        java.told("mcast hello");
-        rust.hears("[J] hello");
-        java.told("ucast R greetings");
-        rust.hears("[J] greetings");
-        rust.told("salut");
-        java.hears("^multicast R salut");
-        java.told("mcastn 1 150000");
-        rust.hears("[J] <150000 bytes");
+        java.send_line("mcast hello");
+        rust.expect_line("[J] hello");
+        java.send_line("ucast R greetings");
+        rust.expect_line("[J] greetings");
+        rust.send_line("salut");
+        java.expect_line("^multicast R salut");
+        java.send_line("mcastn 1 150000");
+        rust.expect_line("[J] <150000 bytes");
         let sender = world.command(
             "send",
             &world.cluster,
             "S",
             &["--to", "J", "--members", "3", "--", "only you"],
         );
-        java.hears("^unicast S only you");
+        java.expect_line("^unicast S only you");
         drop(sender);
     });
 }
@@ -73,20 +73,20 @@ fn twenty_thousand_messages_flow_each_way() {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let java = world.java("J");
-        java.hears("^joined");
+        java.expect_line("^joined");
         let receiver =
             world.command("recv", &world.cluster, "R", &["--count", "20000", "--summary"]);
-        java.hears("^view 1 J,R");
-        java.told("mcastn 20000 1000");
-        receiver.hears("received 20000 messages, 20000000 bytes of J");
-        java.hears("^view 2 J$");
-        java.told("expect multicast S 20000");
+        java.expect_line("^view 1 J,R");
+        java.send_line("mcastn 20000 1000");
+        receiver.expect_line("received 20000 messages, 20000000 bytes of J");
+        java.expect_line("^view 2 J$");
+        java.send_line("expect multicast S 20000");
         let bulk = ["--count", "20000", "--size", "1000", "--members", "2", "--confirm", "1s"];
         let sender = world.command("send", &world.cluster, "S", &bulk);
-        java.hears("^got multicast S 20000 20000000 ");
-        // JGroups' own stacks have no RSVP: nobody confirms, and the sender says so.
-        sender.hears("not confirmed within 1s by J");
-        java.hears("^view 4 J$");
+        java.expect_line("^got multicast S 20000 20000000 ");
+        // The stock JGroups stacks have no RSVP, so the sender reports a missing confirmation.
+        sender.expect_line("not confirmed within 1s by J");
+        java.expect_line("^view 4 J$");
     }
 }
 
@@ -94,25 +94,25 @@ fn twenty_thousand_messages_flow_each_way() {
 fn a_stack_with_rsvp_confirms() {
     let Some(world) = World::new("udp") else { return };
     let java = world.java_with_rsvp("J");
-    java.hears("^joined");
+    java.expect_line("^joined");
     let sender = world.command("send", &world.cluster, "S", &["--members", "2", "--", "sure"]);
-    java.hears("^multicast S sure");
-    sender.hears("confirmed by the other member");
+    java.expect_line("^multicast S sure");
+    sender.expect_line("confirmed by the other member");
     let rust = world.chat("R");
-    rust.hears("[J, R]");
-    java.told("rsvp surely");
-    java.hears("^done rsvp surely");
+    rust.expect_line("[J, R]");
+    java.send_line("rsvp surely");
+    java.expect_line("^done rsvp surely");
 }
 
 #[test]
-fn whoever_leaves_is_gone_at_once() {
+fn leaving_member_is_removed_promptly() {
     on_every_pair(|_, java, rust| {
         rust.signal("-TERM");
-        java.hears_within("^view 2 J$", Duration::from_secs(10));
+        java.expect_within("^view 2 J$", Duration::from_secs(10));
     });
     on_every_pair(|_, java, rust| {
-        java.told("leave");
-        rust.hears_within("|2] (1) [R]", Duration::from_secs(10));
+        java.send_line("leave");
+        rust.expect_within("|2] (1) [R]", Duration::from_secs(10));
     });
 }
 
@@ -120,11 +120,11 @@ fn whoever_leaves_is_gone_at_once() {
 fn a_killed_member_is_suspected_by_the_other_side() {
     on_every_pair(|_, java, rust| {
         rust.signal("-KILL");
-        java.hears("^view 2 J$");
+        java.expect_line("^view 2 J$");
     });
     on_every_pair(|_, java, rust| {
         java.signal("-KILL");
-        rust.hears("|2] (1) [R]");
+        rust.expect_line("|2] (1) [R]");
     });
 }
 
@@ -133,31 +133,31 @@ fn a_partition_heals_with_one_merge_view() {
     for (transport, first) in [("udp", First::Java), ("tcp", First::Rust)] {
         let Some(world) = World::new(transport) else { return };
         let (java, rust) = pair(&world, first);
-        java.told("discard on");
-        java.hears("^view 2 J$");
-        rust.hears("|2] (1) [R]");
-        java.told("discard off");
-        java.hears("^merge 3 ");
-        rust.hears("MergeView::");
-        java.told("mcast again");
-        rust.hears("[J] again");
+        java.send_line("discard on");
+        java.expect_line("^view 2 J$");
+        rust.expect_line("|2] (1) [R]");
+        java.send_line("discard off");
+        java.expect_line("^merge 3 ");
+        rust.expect_line("MergeView::");
+        java.send_line("mcast again");
+        rust.expect_line("[J] again");
     }
 }
 
-/// A joiner that nobody answers forms a group of its own, as in JGroups, and is merged.
+/// As in JGroups, a joining member that gets no response founds its own group and merges later.
 #[test]
-fn a_member_comes_into_the_group_although_a_tenth_of_all_packets_is_lost() {
+fn member_joins_with_ten_percent_packet_loss() {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let java = world.java("J");
-        java.hears("^joined");
-        java.answers("lossy 0.1");
+        java.expect_line("^joined");
+        java.request("lossy 0.1");
         for n in 1..5 {
             let rust = world.chat(&format!("R{n}"));
-            rust.hears("(2) [");
-            java.hears(&format!("R{n}"));
+            rust.expect_line("(2) [");
+            java.expect_line(&format!("R{n}"));
             rust.signal("-TERM");
-            java.hears(" J$");
+            java.expect_line(" J$");
         }
     }
 }

@@ -1,65 +1,67 @@
-//! A member in a process of its own: what it is told, and what it prints.
+//! A member in a child process, controlled through its standard input and observed through its
+//! output.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long anything may take that nobody is expected to wait long for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Default timeout for a step that should finish quickly.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Everything that a member has printed, on both of its outputs.
+/// The lines that a member has printed to standard output and standard error.
 #[derive(Default)]
-struct Heard {
+struct Transcript {
     lines: Mutex<(Vec<String>, Outputs)>,
     more: Condvar,
 }
 
-/// How many of the outputs have ended.
+/// The number of output streams that have reached EOF.
 #[derive(Default)]
 struct Outputs {
     ended: u8,
 }
 
-impl Heard {
+impl Transcript {
     fn lock(&self) -> MutexGuard<'_, (Vec<String>, Outputs)> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn listen(self: &Arc<Self>, output: impl Read + Send + 'static) {
-        let heard = self.clone();
+    fn capture(self: &Arc<Self>, output: impl Read + Send + 'static) {
+        let transcript = self.clone();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                heard.lock().0.push(line);
-                heard.more.notify_all();
+                transcript.lock().0.push(line);
+                transcript.more.notify_all();
             }
-            heard.lock().1.ended += 1;
-            heard.more.notify_all();
+            transcript.lock().1.ended += 1;
+            transcript.more.notify_all();
         });
     }
 
-    /// The first line from `start` on with this text, and its place. Waits for it.
+    /// Waits for the first line at or after index `start` that matches `text`, and returns its
+    /// index and content.
     fn find(&self, text: &str, start: usize, within: Duration) -> Result<(usize, String), String> {
         let end = Instant::now() + within;
-        let (mut heard, mut seen) = (self.lock(), start);
+        let (mut transcript, mut seen) = (self.lock(), start);
         loop {
-            if let Some(i) = heard.0.iter().skip(seen).position(|l| matches(l, text)) {
-                return Ok((seen + i, heard.0[seen + i].clone()));
+            if let Some(i) = transcript.0.iter().skip(seen).position(|l| matches(l, text)) {
+                return Ok((seen + i, transcript.0[seen + i].clone()));
             }
-            seen = seen.max(heard.0.len());
+            seen = seen.max(transcript.0.len());
             let left = end.saturating_duration_since(Instant::now());
-            let why = match (left.is_zero(), heard.1.ended) {
+            let why = match (left.is_zero(), transcript.1.ended) {
                 (true, _) => format!("within {within:?}"),
-                (_, 2) => "before it ended".into(),
+                (_, 2) => "before it exited".into(),
                 _ => {
-                    heard = self
+                    transcript = self
                         .more
-                        .wait_timeout(heard, left)
+                        .wait_timeout(transcript, left)
                         .map_or_else(|e| e.into_inner().0, |r| r.0);
                     continue;
                 }
             };
-            let last = heard.0[heard.0.len().saturating_sub(30)..].join("\n  ");
+            let last = transcript.0[transcript.0.len().saturating_sub(30)..].join("\n  ");
             return Err(format!("did not print {text:?} {why}; last:\n  {last}"));
         }
     }
@@ -69,8 +71,8 @@ impl Heard {
 pub(crate) struct Peer {
     pub(crate) name: String,
     child: Mutex<Child>,
-    heard: Arc<Heard>,
-    /// Up to where `hears` has listened.
+    transcript: Arc<Transcript>,
+    /// Index of the next line that `expect_line` examines.
     at: Mutex<usize>,
 }
 
@@ -78,33 +80,34 @@ impl Peer {
     pub(crate) fn start(name: &str, mut command: Command) -> Peer {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the member starts");
-        let heard = Arc::new(Heard::default());
-        heard.listen(child.stdout.take().expect("piped"));
-        heard.listen(child.stderr.take().expect("piped"));
-        Peer { name: name.into(), child: Mutex::new(child), heard, at: Mutex::default() }
+        let transcript = Arc::new(Transcript::default());
+        transcript.capture(child.stdout.take().expect("piped"));
+        transcript.capture(child.stderr.take().expect("piped"));
+        Peer { name: name.into(), child: Mutex::new(child), transcript, at: Mutex::default() }
     }
 
     fn child(&self) -> MutexGuard<'_, Child> {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes a line to its standard input.
-    pub(crate) fn told(&self, line: &str) {
+    /// Writes a line to the member's standard input.
+    pub(crate) fn send_line(&self, line: &str) {
         let mut child = self.child();
         let input = child.stdin.as_mut().expect("piped");
         writeln!(input, "{line}").and_then(|()| input.flush()).expect("the member reads");
     }
 
-    /// Waits for a line with this text; `^` means at its start, `$` at its end. Lines before it
-    /// are passed over for good, so events must come in the order in which they are waited for.
-    pub(crate) fn hears(&self, text: &str) -> String {
-        self.hears_within(text, PATIENCE)
+    /// Waits for a line that contains `text`; `^` anchors it at the start and `$` at the end.
+    /// Earlier lines are skipped permanently, so events must be awaited in the order in which they
+    /// occur.
+    pub(crate) fn expect_line(&self, text: &str) -> String {
+        self.expect_within(text, TIMEOUT)
     }
 
-    /// The same within a time.
-    pub(crate) fn hears_within(&self, text: &str, within: Duration) -> String {
+    /// Like `expect_line`, with an explicit timeout.
+    pub(crate) fn expect_within(&self, text: &str, within: Duration) -> String {
         let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
-        match self.heard.find(text, *at, within) {
+        match self.transcript.find(text, *at, within) {
             Ok((found, line)) => {
                 *at = found + 1;
                 line
@@ -113,38 +116,38 @@ impl Peer {
         }
     }
 
-    /// Waits for such a line anywhere in what it ever printed.
-    pub(crate) fn has_heard(&self, text: &str, within: Duration) -> String {
-        self.heard.find(text, 0, within).map_or_else(|e| panic!("{} {e}", self.name), |f| f.1)
+    /// Waits for a matching line anywhere in the output, including lines already skipped.
+    pub(crate) fn expect_any(&self, text: &str, within: Duration) -> String {
+        self.transcript.find(text, 0, within).map_or_else(|e| panic!("{} {e}", self.name), |f| f.1)
     }
 
-    /// Whether such a line was printed or comes within a time.
+    /// Returns whether a matching line has been printed or appears before the timeout.
     pub(crate) fn prints(&self, text: &str, within: Duration) -> bool {
-        self.heard.find(text, 0, within).is_ok()
+        self.transcript.find(text, 0, within).is_ok()
     }
 
-    /// Tells it something, waits until it has done it, and returns what it printed meanwhile.
-    pub(crate) fn answers(&self, command: &str) -> Vec<String> {
+    /// Sends a command, waits for its completion, and returns the lines printed meanwhile.
+    pub(crate) fn request(&self, command: &str) -> Vec<String> {
         let from = self.lines().len();
-        self.told(command);
-        let done = self.heard.find(&format!("^done {command}$"), from, PATIENCE);
+        self.send_line(command);
+        let done = self.transcript.find(&format!("^done {command}$"), from, TIMEOUT);
         let (to, _) = done.unwrap_or_else(|e| panic!("{} {e}", self.name));
         self.lines()[from..to].to_vec()
     }
 
-    /// Everything it has printed.
+    /// Returns all lines printed so far.
     pub(crate) fn lines(&self) -> Vec<String> {
-        self.heard.lock().0.clone()
+        self.transcript.lock().0.clone()
     }
 
-    /// Sends it a signal.
-    pub(crate) fn signal(&self, which: &str) {
+    /// Sends a signal, given as an option of `kill`, to the process.
+    pub(crate) fn signal(&self, option: &str) {
         let id = self.id().to_string();
-        let kill = Command::new("kill").args([which, &id]).status();
+        let kill = Command::new("kill").args([option, &id]).status();
         assert!(kill.expect("kill runs").success());
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub(crate) fn id(&self) -> u32 {
         self.child().id()
     }

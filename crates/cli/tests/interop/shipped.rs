@@ -1,35 +1,35 @@
-//! The other files that JGroups ships and that load here: a member of each kind, first one way
-//! round, then the other. They join, send, compare, and the first one leaves.
+//! Runs one Java and one Rust member, in both join orders, with the remaining stock JGroups files
+//! that rgroups can load. The members exchange and compare messages, and then the first one leaves.
 
-use crate::matrix::compared;
-use crate::peer::{PATIENCE, Peer};
+use crate::matrix::compare_streams;
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions, warnings};
 use crate::world::World;
 
-/// Those that are stacks for more than one process and not in the matrix.
+/// The multi-process stacks that `matrix` does not cover.
 const FILES: [&str; 3] = ["fast", "tcp-nio", "tcp-nio-new"];
 
-/// Of each member, to all and to the other.
+/// Multicasts per member, and unicasts to the other member.
 const MESSAGES: u64 = 1_000;
 const SIZE: u64 = 1_000;
 
 #[test]
-fn every_other_file_works_with_a_member_of_each_kind() {
+fn remaining_stock_files_work_in_a_mixed_group() {
     let mut table = Table::new("other-files");
-    table.line("| file | members in the order of joining | what was seen |\n|---|---|---|");
+    table.line("| file | members in the order of joining | result |\n|---|---|---|");
     let (mut all, mut hashes) = (Vec::new(), String::new());
     for file in FILES {
         for names in [["J", "R"], ["R", "J"]] {
             let Some(world) = World::new(file) else { return };
             let members = exchanged(&world, names);
             hashes.push_str(&format!("| **{file}.xml, {}** | | | |\n", names.join(", ")));
-            compared(&members, &mut hashes);
-            members[0].told("leave");
-            members[0].hears("^left");
-            members[1].hears(&format!("^view 2 {}$", names[1]));
+            compare_streams(&members, &mut hashes);
+            members[0].send_line("leave");
+            members[0].expect_line("^left");
+            members[1].expect_line(&format!("^view 2 {}$", names[1]));
             table.line(&format!(
                 "| {file}.xml | {} | one view; {MESSAGES} multicasts and {MESSAGES} unicasts of \
-                 each, equal in content; {} leaves |",
+                 each, all intact; {} leaves |",
                 names.join(", "),
                 names[0],
             ));
@@ -43,7 +43,7 @@ fn every_other_file_works_with_a_member_of_each_kind() {
     table.line("\n| stream | messages | bytes | SHA-256 of the contents, the same everywhere |");
     table.line("|---|---|---|---|");
     table.line(hashes.trim_end());
-    table.write(&versions(&all));
+    table.print(&versions(&all));
 }
 
 fn exchanged(world: &World, names: [&str; 2]) -> Vec<Peer> {
@@ -54,23 +54,23 @@ fn exchanged(world: &World, names: [&str; 2]) -> Vec<Peer> {
             _ => world.stock_rust(name, place as u16, &[]),
         });
         for m in &members {
-            m.hears(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
         }
     }
     for (m, other) in [(0, 1), (1, 0)] {
-        members[m].told(&format!("expect multicast {} {MESSAGES}", names[other]));
-        members[m].told(&format!("expect multicast {} {MESSAGES}", names[m]));
-        members[m].told(&format!("expect unicast {} {MESSAGES}", names[other]));
+        members[m].send_line(&format!("expect multicast {} {MESSAGES}", names[other]));
+        members[m].send_line(&format!("expect multicast {} {MESSAGES}", names[m]));
+        members[m].send_line(&format!("expect unicast {} {MESSAGES}", names[other]));
     }
     for (m, other) in [(0, 1), (1, 0)] {
-        members[m].told(&format!("mcastn {MESSAGES} {SIZE}"));
-        members[m].told(&format!("ucastn {} {MESSAGES} {SIZE}", names[other]));
+        members[m].send_line(&format!("mcastn {MESSAGES} {SIZE}"));
+        members[m].send_line(&format!("ucastn {} {MESSAGES} {SIZE}", names[other]));
     }
     for (m, other) in [(0, 1), (1, 0)] {
         for kind in [format!("multicast {}", names[m]), format!("multicast {}", names[other])] {
-            members[m].has_heard(&format!("^got {kind} {MESSAGES} "), PATIENCE);
+            members[m].expect_any(&format!("^got {kind} {MESSAGES} "), TIMEOUT);
         }
-        members[m].has_heard(&format!("^got unicast {} {MESSAGES} ", names[other]), PATIENCE);
+        members[m].expect_any(&format!("^got unicast {} {MESSAGES} ", names[other]), TIMEOUT);
     }
     members
 }

@@ -1,72 +1,73 @@
-//! A member of ours that gives no credit, in a group whose coordinator is a JGroups member: the
-//! sender (`slow_member="exclude"`) asks the coordinator to go on without it, in words that JGroups
-//! knows. JGroups verifies what it is told, so it excludes who stands still, and nobody else.
+//! An rgroups member that grants no credit, in a group with a JGroups coordinator. With
+//! `slow_member="exclude"`, the sender asks the coordinator to exclude the member, using messages
+//! that JGroups understands. JGroups verifies the suspicion, so it excludes only a paused member.
 
 use crate::peer::Peer;
 use crate::world::World;
 use std::time::{Duration, Instant};
 
-/// Failure detection must not be what excludes: JGroups' own files wait for 40 s.
+/// Speeds up merging only. Failure detection keeps the stock 40 s, so it does not cause the
+/// exclusion.
 const MERGING: [&str; 2] = ["MERGE3.min_interval=1000", "MERGE3.max_interval=3000"];
 const EXCLUDING: [&str; 2] = ["MFC.slow_member=exclude", "MFC.slow_member_timeout=2s"];
 
 /// More than the credit of 4 MB (UDP) or 2 MB (TCP).
 const LOAD: &str = "mcastn 1000 8000";
 
-/// A JGroups coordinator J, our sender R, and S.
+/// Starts a Java coordinator J, a Rust sender R and a Rust receiver S.
 fn three(world: &World) -> (Peer, Peer, Peer) {
     let j = world.stock_java("J", 0, &MERGING);
-    j.hears("^joined");
+    j.expect_line("^joined");
     let r = world.stock_rust("R", 1, &[&MERGING[..], &EXCLUDING].concat());
-    r.hears("^view 1 J,R");
+    r.expect_line("^view 1 J,R");
     let s = world.stock_rust("S", 2, &MERGING);
-    r.hears("^view 2 J,R,S");
-    s.hears("^view 2 J,R,S");
+    r.expect_line("^view 2 J,R,S");
+    s.expect_line("^view 2 J,R,S");
     (j, r, s)
 }
 
-fn asked(r: &Peer) -> u64 {
-    let answer = r.answers("counter exclusions_asked");
+fn exclusion_requests(r: &Peer) -> u64 {
+    let answer = r.request("counter exclusions_asked");
     let count = answer.iter().find_map(|l| l.strip_prefix("counter "));
-    count.expect("it is counted").parse().expect("a number")
+    count.expect("the counter exists").parse().expect("a number")
 }
 
 #[test]
-fn a_java_coordinator_excludes_a_member_of_ours_that_stands_still() {
+fn java_coordinator_excludes_a_paused_rust_member() {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let (j, r, s) = three(&world);
         s.signal("-STOP");
         let began = Instant::now();
-        r.told(LOAD);
-        j.hears("^view 3 J,R");
-        r.hears("^view 3 J,R");
-        r.hears(&format!("^done {LOAD}"));
+        r.send_line(LOAD);
+        j.expect_line("^view 3 J,R");
+        r.expect_line("^view 3 J,R");
+        r.expect_line(&format!("^done {LOAD}"));
         let took = began.elapsed();
         assert!(
             took < Duration::from_secs(30),
-            "{transport}: {took:?}, as failure detection takes"
+            "{transport}: {took:?}, as slow as failure detection"
         );
-        assert!(asked(&r) > 0);
+        assert!(exclusion_requests(&r) > 0);
         println!("{transport}: excluded, and everything sent, within {took:?}");
         s.signal("-CONT");
-        r.hears("^merge ");
-        s.hears("^merge ");
+        r.expect_line("^merge ");
+        s.expect_line("^merge ");
     }
 }
 
 #[test]
-fn a_java_coordinator_keeps_a_member_of_ours_that_only_takes_nothing() {
+fn java_coordinator_keeps_a_non_consuming_rust_member() {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let (_j, r, s) = three(&world);
-        s.answers("pause");
-        r.told(LOAD);
-        // It asks again and again; the answer of S to the coordinator's question counts.
-        assert!(!r.prints("^view 3", Duration::from_secs(12)), "S answered that it lives");
-        s.told("resume");
-        r.hears(&format!("^done {LOAD}"));
-        assert!(asked(&r) > 0, "{transport}: the coordinator was asked");
+        s.request("pause");
+        r.send_line(LOAD);
+        // R repeats its request, but S responds to each verification by the coordinator.
+        assert!(!r.prints("^view 3", Duration::from_secs(12)), "S passes verification");
+        s.send_line("resume");
+        r.expect_line(&format!("^done {LOAD}"));
+        assert!(exclusion_requests(&r) > 0, "{transport}: R must request the exclusion");
         assert!(!r.prints("^view 3", Duration::from_secs(3)));
     }
 }

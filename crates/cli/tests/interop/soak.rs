@@ -1,45 +1,49 @@
-//! A long run: two members of each kind send steadily, and every five seconds somebody joins or
-//! leaves. `RGROUPS_SOAK=20m cargo test -p rgroups-cli --test interop soak`
+//! Soak test: two Java and two Rust members send continuously while another member joins or leaves
+//! every five seconds.
 //!
-//! With RGROUPS_SOAK_CONTROL=1 all of them are Java members: what such a group logs is no fault of
-//! ours.
+//! ```text
+//! RGROUPS_SOAK=20m cargo test -p rgroups-cli --features full --test interop soak
+//! ```
+//!
+//! `RGROUPS_SOAK_CONTROL=1` uses only Java members, to identify warnings that rgroups does not
+//! cause.
 
-use crate::matrix::{compared, named};
-use crate::peer::{PATIENCE, Peer};
+use crate::matrix::{compare_streams, named};
+use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Those who stay.
-const STAYERS: [&str; 4] = ["J1", "R1", "J2", "R2"];
+/// The members that remain for the whole run.
+const PERMANENT: [&str; 4] = ["J1", "R1", "J2", "R2"];
 
-/// Those who stay in a group without us.
+/// The permanent members of the control run.
 const ALL_JAVA: [&str; 4] = ["J1", "J2", "J3", "J4"];
 
-/// A multicast and three unicasts of each, so often and so large.
+/// Each member sends one multicast and three unicasts of `SIZE` bytes per `PAUSE_MS`.
 const PAUSE_MS: u64 = 20;
 const SIZE: u64 = 500;
 
-/// Somebody joins or leaves this often; in a group of Java members alone more often, to see in a
-/// shorter time what they log.
+/// Interval between membership changes. The control run uses a shorter one to provoke its warnings
+/// sooner.
 const CHANGE: Duration = Duration::from_secs(5);
 const CONTROL_CHANGE: Duration = Duration::from_secs(2);
 
-/// Members need a while until their memory says something: Java compiles, pools fill.
+/// Time before memory is sampled, to let the JIT compile and pools fill.
 const WARM_UP: Duration = Duration::from_secs(60);
 
-/// Half of the time over TCP, half over UDP, or only as RGROUPS_SOAK_STACK says.
+/// Runs half of the time over TCP and half over UDP, unless `RGROUPS_SOAK_STACK` selects one.
 #[test]
 fn soak() {
-    let Ok(asked) = std::env::var("RGROUPS_SOAK") else {
+    let Ok(requested) = std::env::var("RGROUPS_SOAK") else {
         return println!("skipped: RGROUPS_SOAK is not set");
     };
-    let (digits, unit) = asked.split_at(asked.len() - 1);
+    let (digits, unit) = requested.split_at(requested.len() - 1);
     let seconds = match (digits.parse::<u64>(), unit) {
         (Ok(n), "m") => n * 60,
         (Ok(n), "s") => n,
-        _ => panic!("RGROUPS_SOAK={asked}: write 20m or 90s"),
+        _ => panic!("RGROUPS_SOAK={requested}: expected a duration such as 20m or 90s"),
     };
     let one = std::env::var("RGROUPS_SOAK_STACK").ok();
     let stacks: Vec<&str> =
@@ -52,23 +56,23 @@ fn soak() {
 
 fn run(world: &World, time: Duration) {
     let control = std::env::var_os("RGROUPS_SOAK_CONTROL").is_some_and(|v| v == "1");
-    let (stayers, page, change) = match control {
+    let (permanent, title, change) = match control {
         true => (ALL_JAVA, "control", CONTROL_CHANGE),
-        false => (STAYERS, "soak", CHANGE),
+        false => (PERMANENT, "soak", CHANGE),
     };
-    let mut table = Table::new(&format!("{page}-{}", world.transport));
+    let mut table = Table::new(&format!("{title}-{}", world.transport));
     let members: Vec<Peer> = (0u16..)
-        .zip(stayers)
+        .zip(permanent)
         .map(|(place, name)| {
             let member = start(world, name, place);
-            member.hears("^joined");
+            member.expect_line("^joined");
             member
         })
         .collect();
     for m in &members {
-        m.has_heard("^view 3 ", PATIENCE);
-        let others: Vec<&str> = stayers.into_iter().filter(|s| *s != m.name).collect();
-        m.told(&format!("steady {PAUSE_MS} {SIZE} {}", others.join(" ")));
+        m.expect_any("^view 3 ", TIMEOUT);
+        let others: Vec<&str> = permanent.into_iter().filter(|s| *s != m.name).collect();
+        m.send_line(&format!("steady {PAUSE_MS} {SIZE} {}", others.join(" ")));
     }
     let (mut visitors, mut memory) = (Vec::<Peer>::new(), BTreeMap::<String, Vec<u64>>::new());
     let (began, mut present) = (Instant::now(), false);
@@ -82,7 +86,7 @@ fn run(world: &World, time: Duration) {
         for m in &members {
             let at = memory.entry(m.name.clone()).or_default();
             if began.elapsed() > WARM_UP.min(time / 4) {
-                at.push(number(&m.answers("memory"), "memory "));
+                at.push(number(&m.request("memory"), "memory "));
             }
         }
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
@@ -92,25 +96,25 @@ fn run(world: &World, time: Duration) {
     }
     settled(&members);
     let mut hashes = String::new();
-    compared(&members, &mut hashes);
+    compare_streams(&members, &mut hashes);
     table.line(&format!(
         "{}.xml, {} s: {} stay and send a multicast and three unicasts of {SIZE} bytes every \
          {PAUSE_MS} ms each; {} others{} join and leave, one change every {} s. No message is lost, \
-         none comes twice or out of order among those who stay.\n",
+         duplicated or reordered among the permanent members.\n",
         world.transport,
         time.as_secs(),
-        stayers.join(", "),
+        permanent.join(", "),
         visitors.len(),
-        if control { "" } else { ", Java and Rust by turns," },
+        if control { "" } else { ", alternately Java and Rust," },
         change.as_secs(),
     ));
-    table.line("| memory | at first | at last | most |\n|---|---|---|---|");
+    table.line("| memory | first third | last third | peak |\n|---|---|---|---|");
     for (name, samples) in &memory {
-        flat(name, samples, &mut table);
+        assert_flat_memory(name, samples, &mut table);
     }
     for m in &members {
-        m.told("leave");
-        m.hears("^left");
+        m.send_line("leave");
+        m.expect_line("^left");
     }
     table.line("\n| warnings | |\n|---|---|");
     let versions = versions(&members);
@@ -121,7 +125,7 @@ fn run(world: &World, time: Duration) {
     table.line("\n| stream | messages | bytes | SHA-256 of the contents, the same everywhere |");
     table.line("|---|---|---|---|");
     table.line(hashes.trim_end());
-    table.write(&versions);
+    table.print(&versions);
 }
 
 fn start(world: &World, name: &str, place: u16) -> Peer {
@@ -131,42 +135,42 @@ fn start(world: &World, name: &str, place: u16) -> Peer {
     }
 }
 
-/// Visitors are of both kinds by turns, each at a port of its own for a while.
+/// Starts a short-lived member. These alternate between Java and Rust and rotate through six ports.
 fn visits(world: &World, n: usize, control: bool) -> Peer {
     let name = format!("{}V{n}", if control || n.is_multiple_of(2) { 'J' } else { 'R' });
     let visitor = start(world, &name, 4 + n as u16 % 6);
-    visitor.hears("^joined");
+    visitor.expect_line("^joined");
     visitor
 }
 
 fn leaves(visitor: &Peer) {
-    for line in visitor.answers("tally") {
+    for line in visitor.request("tally") {
         if let Some(stream) = line.strip_prefix("tally ") {
             assert!(stream.ends_with(" 0"), "{}: out of order: {stream}", visitor.name);
         }
     }
-    visitor.told("leave");
-    visitor.hears("^left");
+    visitor.send_line("leave");
+    visitor.expect_line("^left");
 }
 
-/// Everybody stops sending, and has everything.
+/// Stops all senders and waits until every member has received all messages.
 fn settled(members: &[Peer]) {
-    members.iter().for_each(|m| drop(m.answers("steady off")));
+    members.iter().for_each(|m| drop(m.request("steady off")));
     for sender in members {
-        let sent = sender.answers("tally");
+        let sent = sender.request("tally");
         for to in members {
             if to.name != sender.name {
                 let count = number(&sent, &format!("sent {} ", to.name));
-                to.told(&format!("expect unicast {} {count}", sender.name));
+                to.send_line(&format!("expect unicast {} {count}", sender.name));
             }
             let count = number(&sent, "sent all ");
-            to.told(&format!("expect multicast {} {count}", sender.name));
-            to.has_heard(&format!("^got multicast {} {count} ", sender.name), PATIENCE);
+            to.send_line(&format!("expect multicast {} {count}", sender.name));
+            to.expect_any(&format!("^got multicast {} {count} ", sender.name), TIMEOUT);
         }
     }
     for m in members {
         for from in members.iter().filter(|f| f.name != m.name) {
-            m.has_heard(&format!("^got unicast {} ", named(members, &from.name).name), PATIENCE);
+            m.expect_any(&format!("^got unicast {} ", named(members, &from.name).name), TIMEOUT);
         }
     }
 }
@@ -176,8 +180,9 @@ fn number(answer: &[String], start: &str) -> u64 {
     found.unwrap_or_else(|| panic!("no {start:?} in {answer:?}"))
 }
 
-/// The memory of the last third is that of the first, but for what an allocator does not give back.
-fn flat(name: &str, samples: &[u64], table: &mut Table) {
+/// Asserts that median memory in the last third of the run is close to that in the first third. The
+/// margin allows for memory that the allocator retains.
+fn assert_flat_memory(name: &str, samples: &[u64], table: &mut Table) {
     let third = (samples.len() / 3).max(1);
     let median = |part: &[u64]| {
         let mut part = part.to_vec();
@@ -185,8 +190,8 @@ fn flat(name: &str, samples: &[u64], table: &mut Table) {
         part[part.len() / 2]
     };
     let (first, last) = (median(&samples[..third]), median(&samples[samples.len() - third..]));
-    let most = samples.iter().max().copied().unwrap_or(0);
+    let peak = samples.iter().max().copied().unwrap_or(0);
     let mb = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
-    table.line(&format!("| {name} | {} | {} | {} |", mb(first), mb(last), mb(most)));
+    table.line(&format!("| {name} | {} | {} | {} |", mb(first), mb(last), mb(peak)));
     assert!(last < first + first / 4 + 4_000_000, "{name} grows from {first} to {last} bytes");
 }

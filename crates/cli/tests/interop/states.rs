@@ -1,14 +1,14 @@
-//! States in parts and over connections, from members of either kind to those of the other.
+//! State transfer with STATE and STATE_SOCK between Java and Rust members, in both directions.
 
 use crate::member::{contents, only};
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::{Peer, TIMEOUT};
 use crate::world::World;
 use rgroups::{Address, Config, Event, StatePart, StateReader, StateResponder, block_on, blocking};
 use std::time::{Duration, Instant};
 
 const SIZE: usize = 9_000_000;
 
-/// Each protocol over each transport.
+/// Runs `test` for each protocol over each transport.
 fn worlds(mut test: impl FnMut(World)) {
     for transport in ["udp", "tcp"] {
         for state in ["STATE", "STATE_SOCK"] {
@@ -19,11 +19,11 @@ fn worlds(mut test: impl FnMut(World)) {
     }
 }
 
-/// A member of ours in this process that fetches the state when it joins.
+/// Connects an in-process Rust member that fetches the state when it joins.
 fn joins(world: &World, name: &str) -> (blocking::Channel, blocking::Events, StateReader) {
     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
     let builder = rgroups::Channel::builder(config).name(name);
-    blocking::connect_with_state_stream(builder, &world.cluster, PATIENCE).expect("joins")
+    blocking::connect_with_state_stream(builder, &world.cluster, TIMEOUT).expect("joins")
 }
 
 fn read(reader: &mut StateReader) -> (Option<Address>, Vec<u8>) {
@@ -38,84 +38,84 @@ fn read(reader: &mut StateReader) -> (Option<Address>, Vec<u8>) {
 }
 
 fn holds(java: &Peer, size: usize) {
-    assert_eq!(java.answers(&format!("state {size}")).len(), 1, "it has a state");
+    assert_eq!(java.request(&format!("state {size}")).len(), 1, "the provider has a state");
 }
 
 #[test]
-fn a_java_member_gives_its_state_to_one_of_ours() {
+fn java_provides_state_to_rust() {
     worlds(|world| {
         let java = world.java("J");
-        java.hears("^joined");
+        java.expect_line("^joined");
         holds(&java, SIZE);
-        java.told("mcast before");
-        java.hears("^multicast J before");
-        // It sends on while the state is on its way.
-        java.told("steady 5 200");
+        java.send_line("mcast before");
+        java.expect_line("^multicast J before");
+        // The provider keeps sending during the transfer.
+        java.send_line("steady 5 200");
         let (_channel, mut events, mut reader) = joins(&world, "R");
         let (_, state) = read(&mut reader);
         assert!(state == contents(0, SIZE, "J", "state"), "{} bytes", state.len());
-        java.told("steady off");
-        java.told("mcast after");
+        java.send_line("steady off");
+        java.send_line("mcast after");
         let after = |ev: Event| match ev {
             Event::Message(m) => m.text() == Some("after"),
             _ => false,
         };
-        assert!(events.any(after), "it goes on");
+        assert!(events.any(after), "delivery continues");
     });
 }
 
-fn given(events: blocking::Events, give: impl Fn(StateResponder) + Send + 'static) {
+fn on_state_request(events: blocking::Events, provide: impl Fn(StateResponder) + Send + 'static) {
     std::thread::spawn(move || {
         for ev in events {
             if let Event::StateRequested(r) = ev {
-                give(r);
+                provide(r);
             }
         }
     });
 }
 
-/// Gives the state piece by piece, pieces of all sizes.
-fn give(r: StateResponder) {
+/// Writes the state in chunks of varying size.
+fn provide(r: StateResponder) {
     let state = contents(0, SIZE, "R", "state");
     let mut writer = r.stream();
     let (mut rest, mut size) = (&state[..], 1);
     while !rest.is_empty() {
         let (piece, more) = rest.split_at(size.min(rest.len()));
-        block_on(writer.write(piece.to_vec())).expect("it reads");
+        block_on(writer.write(piece.to_vec())).expect("the requester reads");
         (rest, size) = (more, size * 3 % 100_003);
     }
-    block_on(writer.finish()).expect("all of it");
+    block_on(writer.finish()).expect("the transfer completes");
 }
 
 #[test]
-fn a_member_of_ours_gives_its_state_to_a_java_member() {
+fn rust_provides_state_to_java() {
     worlds(|world| {
         let (channel, events, mut reader) = joins(&world, "R");
-        assert_eq!(read(&mut reader), (None, Vec::new()), "it is the first");
-        given(events, give);
+        assert_eq!(read(&mut reader), (None, Vec::new()), "the first member gets no state");
+        on_state_request(events, provide);
         let java = world.java("J");
-        java.hears("^joined");
-        java.told("fetch R");
+        java.expect_line("^joined");
+        java.send_line("fetch R");
         let expected = format!("^state {}$", only(&contents(0, SIZE, "R", "state")));
-        java.has_heard(&expected, PATIENCE);
-        java.hears("^done fetch R");
-        let said = rgroups::Message::multicast("after");
-        channel.send(said).expect("sent");
-        java.hears("^multicast R after");
+        java.expect_any(&expected, TIMEOUT);
+        java.expect_line("^done fetch R");
+        let message = rgroups::Message::multicast("after");
+        channel.send(message).expect("sent");
+        java.expect_line("^multicast R after");
     });
 }
 
 #[test]
-fn when_a_java_provider_is_killed_another_member_gives_its_state() {
+fn transfer_fails_over_when_java_provider_is_killed() {
     worlds(|world| {
         let first = world.java("J");
-        first.hears("^joined");
+        first.expect_line("^joined");
         let second = world.java("K");
-        second.hears("^view 1 J,K");
+        second.expect_line("^view 1 J,K");
         holds(&first, SIZE);
         holds(&second, SIZE);
         let (_channel, _events, mut reader) = joins(&world, "R");
-        let begun = block_on(reader.next()).expect("it begins");
+        let begun = block_on(reader.next()).expect("the transfer starts");
         let Some(StatePart::Begins(from)) = begun else { panic!("{begun:?}") };
         assert!(matches!(block_on(reader.next()), Ok(Some(StatePart::Bytes(_)))));
         first.signal("-KILL");
@@ -128,15 +128,16 @@ fn when_a_java_provider_is_killed_another_member_gives_its_state() {
 }
 
 #[test]
-fn a_reader_of_ours_that_gives_up_leaves_a_java_provider_as_it_was() {
+fn java_provider_survives_a_cancelled_transfer() {
     worlds(|world| {
         let java = world.java("J");
-        java.hears("^joined");
+        java.expect_line("^joined");
         holds(&java, SIZE);
         let (channel, _events, mut reader) = joins(&world, "R");
         assert!(matches!(block_on(reader.next()), Ok(Some(StatePart::Begins(_)))));
         drop(reader);
-        let mut again = channel.fetch_state_stream(None, PATIENCE).expect("asks again");
+        let mut again =
+            channel.fetch_state_stream(None, TIMEOUT).expect("the second request starts");
         let (_, state) = read(&mut again);
         assert!(state == contents(0, SIZE, "J", "state"), "{} bytes", state.len());
     });

@@ -1,4 +1,4 @@
-//! Synchronous sends between members of both kinds.
+//! Synchronous sends between Java and Rust members.
 
 use crate::peer::Peer;
 use crate::world::World;
@@ -6,53 +6,53 @@ use rgroups::{AckOptions, Config, Flags, Message, SyncEnd, SyncLevel, blocking};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// RSVP of JGroups, quick to give up, and saying so.
+/// JGroups' RSVP with a short timeout that throws an exception.
 const RSVP: &str = "<RSVP timeout='3000' throw_exception_on_timeout='true'/>";
 
-/// A JGroups member, and two of ours that chat.
+/// Starts a Java member and two `rgroups chat` members.
 fn three(world: &World) -> (Peer, Peer, Peer) {
     let java = world.java_with("J", RSVP, "50s");
-    java.hears("^joined");
+    java.expect_line("^joined");
     let first = world.chat("R");
-    java.hears("^view 1 J,R");
+    java.expect_line("^view 1 J,R");
     let second = world.chat("S");
-    java.hears("^view 2 J,R,S");
-    second.hears("[J, R, S]");
+    java.expect_line("^view 2 J,R,S");
+    second.expect_line("[J, R, S]");
     (java, first, second)
 }
 
 #[test]
-fn a_java_sender_is_acknowledged_by_all_of_ours() {
+fn java_sender_is_acknowledged_by_rust_members() {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let (java, first, second) = three(&world);
-        java.told("rsvp surely");
-        java.hears_within("^done rsvp surely", SECOND * 3);
-        first.hears("[J] surely");
-        second.hears("[J] surely");
+        java.send_line("rsvp surely");
+        java.expect_within("^done rsvp surely", SECOND * 3);
+        first.expect_line("[J] surely");
+        second.expect_line("[J] surely");
     }
 }
 
 #[test]
-fn a_java_sender_times_out_when_one_of_ours_is_stopped() {
+fn java_sender_times_out_on_a_paused_rust_member() {
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         let (java, _first, second) = three(&world);
         second.signal("-STOP");
         let began = Instant::now();
-        java.told("rsvp hardly");
-        java.hears("TimeoutException");
+        java.send_line("rsvp hardly");
+        java.expect_line("TimeoutException");
         assert!(began.elapsed() >= SECOND * 3);
         second.signal("-CONT");
     }
 }
 
-/// A member of ours in this process, in the group of `java`.
-fn ours(world: &World, java: &Peer) -> blocking::Channel {
-    ours_with(Config::udp(), world, java)
+/// Connects an in-process Rust member to the group of `java`.
+fn rust_member(world: &World, java: &Peer) -> blocking::Channel {
+    rust_member_with(Config::udp(), world, java)
 }
 
-fn ours_with(config: Config, world: &World, java: &Peer) -> blocking::Channel {
+fn rust_member_with(config: Config, world: &World, java: &Peer) -> blocking::Channel {
     let config = config
         .set("UDP", "bind_addr", "127.0.0.1")
         .and_then(|c| c.set("UDP", "mcast_port", &world.port.to_string()))
@@ -60,9 +60,9 @@ fn ours_with(config: Config, world: &World, java: &Peer) -> blocking::Channel {
         .expect("settings of this stack");
     let builder = rgroups::Channel::builder(config).name("R");
     let (channel, events) = blocking::connect(builder, &world.cluster).expect("joins");
-    // Somebody must read, or nothing is consumed.
+    // Messages are consumed only while the events are read.
     std::thread::spawn(move || events.for_each(drop));
-    java.hears("^view 1 J,R");
+    java.expect_line("^view 1 J,R");
     channel
 }
 
@@ -72,25 +72,25 @@ fn wait(channel: &blocking::Channel, level: SyncLevel, seconds: u32) -> rgroups:
 }
 
 #[test]
-fn our_sender_is_acknowledged_by_a_java_member_at_every_level() {
+fn rust_sender_is_acknowledged_by_java_at_every_level() {
     let Some(world) = World::new("udp") else { return };
     let java = world.java_with("J", RSVP, "50s");
-    java.hears("^joined");
-    let channel = ours(&world, &java);
+    java.expect_line("^joined");
+    let channel = rust_member(&world, &java);
     for level in [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver] {
         let outcome = wait(&channel, level, 30);
         assert_eq!((outcome.end, outcome.acknowledged.len()), (SyncEnd::Complete, 2));
-        assert!(outcome.by_stability.is_empty(), "it has RSVP");
-        java.hears("^multicast R sure");
+        assert!(outcome.by_stability.is_empty(), "the Java member has RSVP");
+        java.expect_line("^multicast R sure");
     }
 }
 
 #[test]
-fn our_sender_times_out_when_the_java_member_is_stopped() {
+fn rust_sender_times_out_on_a_paused_java_member() {
     let Some(world) = World::new("udp") else { return };
     let java = world.java_with("J", RSVP, "50s");
-    java.hears("^joined");
-    let channel = ours(&world, &java);
+    java.expect_line("^joined");
+    let channel = rust_member(&world, &java);
     java.signal("-STOP");
     let outcome = wait(&channel, SyncLevel::OnReceive, 2);
     let java_member = channel.view().members()[0];
@@ -102,8 +102,8 @@ fn our_sender_times_out_when_the_java_member_is_stopped() {
 fn stability_stands_in_for_a_java_member_without_rsvp() {
     let Some(world) = World::new("udp") else { return };
     let java = world.java_with("J", "", "1s");
-    java.hears("^joined");
-    let channel = ours(&world, &java);
+    java.expect_line("^joined");
+    let channel = rust_member(&world, &java);
     let java_member = channel.view().members()[0];
     let outcome = wait(&channel, SyncLevel::OnContiguous, 60);
     assert_eq!((outcome.end, outcome.by_stability), (SyncEnd::Complete, vec![java_member]));
@@ -122,12 +122,12 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
 fn a_java_member_ignores_stream_positions_under_total_order() {
     let Some(world) = World::new("udp") else { return };
     let java = world.java_with("J", &format!("<SEQUENCER/>{RSVP}"), "50s");
-    java.hears("^joined");
-    let channel = ours_with(Config::udp().with_total_order().expect("valid"), &world, &java);
+    java.expect_line("^joined");
+    let channel = rust_member_with(Config::udp().with_total_order().expect("valid"), &world, &java);
     for (text, flags) in [("unordered", Flags::OOB), ("ordered", Flags::empty())] {
         let sync = AckOptions { timeout: Some(SECOND * 30), ..AckOptions::default() };
         let outcome = channel.send_and_wait(Message::multicast(text).with_flags(flags), sync);
         assert!(outcome.expect("the channel is open").is_success());
-        java.hears(&format!("^multicast R {text}"));
+        java.expect_line(&format!("^multicast R {text}"));
     }
 }

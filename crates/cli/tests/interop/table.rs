@@ -1,12 +1,11 @@
-//! What a run saw, as a page of docs/interop; and what nobody may have printed.
+//! The printed report of a test run, and the check for unexpected warnings.
 
 use crate::peer::Peer;
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::path::Path;
 use std::time::Instant;
 
-/// A page that grows while a test runs.
+/// A Markdown report that a test builds as it runs.
 pub(crate) struct Table {
     name: String,
     rows: String,
@@ -20,35 +19,28 @@ impl Table {
         Self { name: name.into(), rows: String::new(), began: now, phase: now }
     }
 
-    /// A line of text: a heading, the head of a table, a sentence.
+    /// Appends a line of text.
     pub(crate) fn line(&mut self, text: &str) {
         self.rows.push_str(text);
         self.rows.push('\n');
     }
 
-    /// A row with the time since the last one.
-    pub(crate) fn timed(&mut self, what: &str) {
+    /// Appends a table row with the time elapsed since the previous timed row.
+    pub(crate) fn timed(&mut self, step: &str) {
         let seconds = self.phase.elapsed().as_secs_f64();
-        let _ = writeln!(self.rows, "| {what} | {seconds:.1} s |");
+        let _ = writeln!(self.rows, "| {step} | {seconds:.1} s |");
         self.phase = Instant::now();
     }
 
-    /// Writes the page if it is asked for.
-    pub(crate) fn write(&self, versions: &[String]) {
+    /// Prints the report.
+    pub(crate) fn print(&self, versions: &[String]) {
         let seconds = self.began.elapsed().as_secs();
         let versions = versions.join("; ");
-        let page = format!("# {}\n\n{versions}; {seconds} s\n\n{}", self.name, self.rows);
-        println!("{page}");
-        if std::env::var_os("RGROUPS_WRITE_TABLE").is_some_and(|v| v == "1") {
-            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/interop");
-            std::fs::create_dir_all(&folder).expect("a folder of ours");
-            let file = folder.join(format!("{}.md", self.name));
-            std::fs::write(file, page).expect("a file of ours");
-        }
+        println!("# {}\n\n{versions}; {seconds} s\n\n{}", self.name, self.rows);
     }
 }
 
-/// What these members say that they are, each version once.
+/// Returns the distinct versions that these members reported.
 pub(crate) fn versions(peers: &[Peer]) -> Vec<String> {
     let line = |p: &Peer| {
         p.lines()
@@ -61,29 +53,28 @@ pub(crate) fn versions(peers: &[Peer]) -> Vec<String> {
     all
 }
 
-/// Warnings that members print in a group that does what the tests do, by a part of their text, and
-/// what they mean.
+/// Warnings that are expected in these tests: a fragment of the text, and its meaning.
 const KNOWN_WARNINGS: [(&str, &str); 15] = [
-    ("timed out (after", "a machine that is busy lets a joiner wait, and it asks again"),
-    ("is in preview state", "JGroups calls NAKACK4 a preview"),
-    ("JGRP000015", "a socket buffer is smaller than JGroups asks for"),
+    ("timed out (after", "a join timed out on a busy machine and was retried"),
+    ("is in preview state", "NAKACK4 is a preview feature in JGroups"),
+    ("JGRP000015", "a socket buffer is smaller than JGroups requested"),
     ("JGRP000026", "the host has only a loopback address, which is the one the tests bind to"),
     ("dropped duplicate message", "SEQUENCER ordered a message again and dropped the second copy"),
-    ("buffer of", "a socket buffer is smaller than we ask for"),
-    ("JGRP000011", "a message of somebody who is not, or no longer, in the view"),
-    ("JGRP000032", "the physical address of a member that has just gone is not known"),
-    ("JGRP000012", "a packet of another cluster on the same port"),
-    ("different cluster", "the same, of ours"),
-    ("RG0308", "a member that is cut off, or dead, is excluded"),
+    ("buffer of", "a socket buffer is smaller than rgroups requested"),
+    ("JGRP000011", "a message from a non-member"),
+    ("JGRP000032", "the physical address of a departed member is unknown"),
+    ("JGRP000012", "a packet from another cluster on the same port"),
+    ("different cluster", "a packet from another cluster on the same port"),
+    ("RG0308", "a partitioned or crashed member is excluded"),
     ("RG0410", "a send waits for a slow receiver"),
-    ("RG0415", "what only JGroups members have got of a dead sequencer cannot be asked for"),
-    ("JGRP000041", "the same without the number of messages"),
-    ("no physical address", "the physical address of a member that has just gone is not known"),
+    ("RG0415", "a crashed sequencer's tail cannot be fetched from JGroups members"),
+    ("JGRP000041", "a message to retransmit is no longer in the table"),
+    ("no physical address", "the physical address of a departed member is unknown"),
 ];
 
-/// What JGroups members log when two of their threads, or both ends, close a connection at the same
-/// time: a part of the text, of the line after it, and what it means. A group of Java members alone
-/// logs each of them when members leave under load: pages control-tcp and control-udp.
+/// Messages that JGroups logs when two of its threads, or both ends, close a connection at the same
+/// time: a fragment of the line, a fragment of the next line, and the meaning. A Java-only group
+/// (`RGROUPS_SOAK_CONTROL=1`) also logs each of them when members leave under load.
 const CLOSING_TWICE: [(&str, &str, &str); 3] = [
     ("failed sending graceful close", "", "a connection was closed by two threads at once"),
     ("failed handling message", STREAM_CLOSED, "a connection was read while it was closed"),
@@ -95,10 +86,10 @@ const CLOSING_TWICE: [(&str, &str, &str); 3] = [
 const FORWARDED_EARLY: (&str, &str) =
     ("non-coord; dropping FORWARD", "a message reached the next sequencer before its view did");
 
-/// What Java says when a stream is read that was closed at the same time.
+/// The Java exception for a read from a stream that was closed concurrently.
 const STREAM_CLOSED: &str = "java.io.IOException: Stream closed";
 
-/// Counts the warnings by kind. Panics on an error, and on a warning of no known kind.
+/// Counts the warnings by kind. Panics on an unexpected error, warning or exception.
 pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
     let mut kinds = BTreeMap::new();
     for p in peers {
@@ -108,7 +99,7 @@ pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
             let error = starts(&["SEVERE", "ERROR"]);
             if !error && !starts(&["WARN"]) {
                 let exception = line.contains("Exception") && !line.contains(STREAM_CLOSED);
-                assert!(!exception, "{} says:\n{line}", p.name);
+                assert!(!exception, "{} logged:\n{line}", p.name);
                 continue;
             }
             let closing = CLOSING_TWICE.iter().find(|(text, cause, _)| {
@@ -119,7 +110,7 @@ pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
             let known = known.or(Some(&FORWARDED_EARLY).filter(|k| java && line.contains(k.0)));
             let kind = closing.map(|k| k.2).or(known.map(|k| k.1)).unwrap_or_else(|| {
                 let around = &lines[i.saturating_sub(5)..lines.len().min(i + 20)];
-                panic!("{} says:\n{line}\namong\n{}", p.name, around.join("\n"))
+                panic!("{} logged:\n{line}\namong\n{}", p.name, around.join("\n"))
             });
             let side = if java { "Java" } else { "Rust" };
             let level = if error { " (SEVERE)" } else { "" };

@@ -1,4 +1,4 @@
-//! A group's place on the network, and who can be started in it.
+//! The ports and stack of a test group, and functions that start Java and Rust members in it.
 
 use crate::peer::Peer;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Failure detection and merging fast enough for a test, and equal on both sides.
+/// Settings for fast failure detection and merging, equal on both sides.
 const SETTINGS: [(&str, &str, &str); 4] = [
     ("FD_ALL3", "timeout", "6s"),
     ("FD_ALL3", "interval", "1s"),
@@ -14,26 +14,27 @@ const SETTINGS: [(&str, &str, &str); 4] = [
     ("MERGE3", "max_interval", "3s"),
 ];
 
-/// Where processes of a group find each other: ports from here on.
+/// Number of consecutive ports reserved for a group.
 const PORTS: u16 = 10;
 
 /// One group: stack, ports and class path.
 pub(crate) struct World {
     /// `udp` or `tcp`.
     pub(crate) transport: &'static str,
-    /// The file of JGroups, e.g. `udp-new`.
+    /// Name of the JGroups configuration file without its extension, such as `udp-new`.
     pub(crate) stack: &'static str,
     pub(crate) port: u16,
     pub(crate) cluster: String,
     class_path: String,
-    /// The protocol for states in `plan`.
+    /// The state transfer protocol in `plan`.
     state: &'static str,
-    /// What `plan` has between flow control and FRAG2.
+    /// The XML that `plan` inserts between flow control and FRAG2.
     order: &'static str,
 }
 
 impl World {
-    /// A group that nobody else uses; `None`, said aloud, without JGroups.
+    /// Reserves the ports of a new group. Prints a notice and returns `None` if JGroups is
+    /// unavailable.
     pub(crate) fn new(stack: &'static str) -> Option<World> {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let Ok(jgroups) = std::env::var("RGROUPS_JGROUPS_CP") else {
@@ -41,8 +42,8 @@ impl World {
             return None;
         };
         let class_path = format!("{}:{jgroups}", compiled(&jgroups).display());
-        // FD_SOCK2 listens 100 above a member: every second hundred of ports is left to it. Other
-        // processes that run these tests at the same time have other ports, as a rule.
+        // FD_SOCK2 listens 100 ports above a member, so every second block of 100 is left free.
+        // Concurrent test processes usually get different ranges.
         let n = NEXT.fetch_add(1, Ordering::Relaxed) % 110;
         let process = (std::process::id() % 10) as u16;
         let port = 10_000 + process * 2_200 + n / 10 * 200 + n % 10 * PORTS;
@@ -58,42 +59,42 @@ impl World {
         })
     }
 
-    /// The same group with this protocol for states.
+    /// Selects the state transfer protocol.
     pub(crate) fn with_state(self, state: &'static str) -> World {
         World { state, ..self }
     }
 
-    /// The same group with SEQUENCER.
+    /// Adds SEQUENCER to the stack.
     pub(crate) fn with_total_order(self) -> World {
         World { order: "<SEQUENCER/>", ..self }
     }
 
-    /// A JGroups member with the protocols of JGroups' own files, but quick to detect failures.
+    /// Starts a JGroups member with the stock protocols and fast failure detection.
     pub(crate) fn java(&self, name: &str) -> Peer {
         self.java_with(name, "", "50s")
     }
 
-    /// The same with RSVP on top of FRAG2.
+    /// Like `java`, with RSVP above FRAG2.
     pub(crate) fn java_with_rsvp(&self, name: &str) -> Peer {
         self.java_with(name, "<RSVP/>", "50s")
     }
 
-    /// A JGroups member with an `RpcDispatcher` (`Caller.java`).
+    /// Starts a JGroups member with an `RpcDispatcher` (`Caller.java`).
     pub(crate) fn java_caller(&self, name: &str) -> Peer {
         self.java_class("Caller", name, "", "50s")
     }
 
-    /// A JGroups member with counters, and `top` on top of FRAG2 (`Counting.java`).
+    /// Starts a JGroups member with counters (`Counting.java`), and `top` above FRAG2.
     pub(crate) fn java_counting(&self, name: &str, top: &str) -> Peer {
         self.java_class("Counting", name, top, "50s")
     }
 
-    /// The same with `top` on top of FRAG2, reporting to STABLE every so often.
+    /// Like `java`, with `top` above FRAG2 and `gossip` as STABLE's `desired_avg_gossip`.
     pub(crate) fn java_with(&self, name: &str, top: &str, gossip: &str) -> Peer {
         self.java_class("Peer", name, top, gossip)
     }
 
-    /// A JGroups member with a `ReplicatedHashMap` (`MapMember.java`).
+    /// Starts a JGroups member with a `ReplicatedHashMap` (`MapMember.java`).
     pub(crate) fn java_map(&self, name: &str) -> Peer {
         self.java_planned("MapMember", name, &self.plan(""))
     }
@@ -109,20 +110,20 @@ impl World {
         Peer::start(name, java)
     }
 
-    /// The plan as a file for one member.
+    /// Writes a member's configuration file and returns its path.
     fn written(&self, name: &str, plan: &str) -> PathBuf {
         let file = scratch().join(format!("{}-{}-{name}.xml", self.transport, self.port));
-        // JGroups knows double quotes only.
-        std::fs::write(&file, plan.replace('\'', "\"")).expect("the scratch folder is ours");
+        // JGroups' XML parser accepts only double quotes.
+        std::fs::write(&file, plan.replace('\'', "\"")).expect("the scratch folder is writable");
         file
     }
 
-    /// A JGroups member with the file of JGroups as it is, at the port of this place.
+    /// Starts a JGroups member with the stock file, `place` ports above the group's first port.
     pub(crate) fn stock_java(&self, name: &str, place: u16, settings: &[&str]) -> Peer {
         self.stock_java_of(&self.cluster, name, place, settings, &[])
     }
 
-    /// The same in any cluster and with properties.
+    /// Like `stock_java`, with a cluster name and system properties.
     pub(crate) fn stock_java_of(
         &self,
         cluster: &str,
@@ -137,7 +138,7 @@ impl World {
         Peer::start(name, java)
     }
 
-    /// Java with JGroups and our classes, and with what its files take from properties.
+    /// Returns a `java` command with the class path and the properties that the stock files use.
     pub(crate) fn jvm(&self, properties: &[&str]) -> Command {
         let mut java = Command::new("java");
         java.args(["-Djava.net.preferIPv4Stack=true", "-XX:TieredStopAtLevel=1", "-Xmx256m"]);
@@ -150,13 +151,13 @@ impl World {
         java
     }
 
-    /// Where members may be, over TCP.
+    /// Returns the group's TCP addresses, with each port between `before` and `after`.
     fn hosts(&self, before: &str, after: &str) -> String {
         let at = |p| format!("127.0.0.1{before}{}{after}", self.port + p);
         (0..PORTS).map(at).collect::<Vec<_>>().join(",")
     }
 
-    /// What JGroups' udp.xml and tcp.xml have, on the loopback interface.
+    /// Returns a stack equivalent to JGroups' udp.xml or tcp.xml, on the loopback interface.
     pub(crate) fn plan(&self, top: &str) -> String {
         let port = self.port;
         let transport = match self.transport {
@@ -191,12 +192,12 @@ impl World {
         )
     }
 
-    /// A member of ours that chats.
+    /// Starts `rgroups chat`.
     pub(crate) fn chat(&self, name: &str) -> Peer {
         self.command("chat", &self.cluster, name, &[])
     }
 
-    /// A command of ours, quick to detect failures.
+    /// Starts an `rgroups` command with fast failure detection.
     pub(crate) fn command(&self, command: &str, cluster: &str, name: &str, more: &[&str]) -> Peer {
         let (transport, port) = (self.transport, self.port);
         let mut rust = Command::new(env!("CARGO_BIN_EXE_rgroups"));
@@ -221,21 +222,22 @@ impl World {
         Peer::start(name, rust)
     }
 
-    /// JGroups' file for this stack, on its class path.
+    /// Returns the path of this stack's stock file on the JGroups class path.
     fn file(&self) -> String {
         let folders = self.class_path.split(':').map(std::path::Path::new);
         let mut files = folders.map(|folder| folder.join(format!("{}.xml", self.stack)));
-        let file = files.find(|f| f.exists()).expect("JGroups brings its files");
-        file.to_str().expect("a name in Unicode").to_owned()
+        let file = files.find(|f| f.exists()).expect("the stock file is on the class path");
+        file.to_str().expect("a UTF-8 path").to_owned()
     }
 
-    /// A member of ours that obeys the commands of `Peer.java`, with the same file of JGroups, at
-    /// the port of this place; settings are `PROTOCOL.ATTRIBUTE=VALUE`, and `states=PROTOCOL`.
+    /// Starts a Rust member that accepts the commands of `Peer.java`, with the stock file, `place`
+    /// ports above the group's first port. Settings are `PROTOCOL.ATTRIBUTE=VALUE` or
+    /// `states=PROTOCOL`.
     pub(crate) fn stock_rust(&self, name: &str, place: u16, settings: &[&str]) -> Peer {
         self.rust_with(self.file(), name, place, settings)
     }
 
-    /// The same with the protocols that `java` has.
+    /// Like `stock_rust`, with the stack that `java` uses.
     pub(crate) fn rust(&self, name: &str, place: u16) -> Peer {
         let file = self.written(name, &self.plan(""));
         self.rust_with(file.to_string_lossy().into_owned(), name, place, &[])
@@ -251,9 +253,9 @@ impl World {
         words.push(format!("{transport}.bind_port={}", self.port + place));
         words.push(format!("{transport}.diag.enabled=false"));
         words.extend(settings.iter().map(|s| (*s).to_owned()));
-        let mut rust = Command::new(std::env::current_exe().expect("we run"));
+        let mut rust = Command::new(std::env::current_exe().expect("the path of the test binary"));
         rust.args(["--exact", "member_process", "--nocapture"]);
-        rust.env(crate::member::ORDERS, words.join(" "));
+        rust.env(crate::member::MEMBER_ENV, words.join(" "));
         Peer::start(name, rust)
     }
 }
@@ -262,7 +264,7 @@ fn scratch() -> PathBuf {
     PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
 }
 
-/// Where the Java members are compiled to, once.
+/// Compiles the Java members once and returns the class directory.
 fn compiled(jgroups: &str) -> &'static PathBuf {
     static CLASSES: OnceLock<PathBuf> = OnceLock::new();
     CLASSES.get_or_init(|| {
@@ -278,7 +280,7 @@ fn compiled(jgroups: &str) -> &'static PathBuf {
         }
         let mut javac = Command::new("javac");
         javac.args(["-cp", jgroups, "-d"]).arg(&classes).args(names.map(source));
-        assert!(javac.status().expect("a JDK is installed").success(), "our classes compile");
+        assert!(javac.status().expect("a JDK is installed").success(), "javac failed");
         classes
     })
 }

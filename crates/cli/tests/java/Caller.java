@@ -18,10 +18,11 @@ import org.jgroups.util.NameCache;
 import org.jgroups.util.Rsp;
 
 /**
- * A JGroups member with an RpcDispatcher. Started as {@code java Caller CONFIG NAME CLUSTER}. On
- * standard input it is told {@code call MEMBER METHOD TYPE:VALUE...}, {@code *} for all others, and it
- * prints a line {@code row MEMBER TYPE VALUE} for each answer. Its public methods are those that
- * others call.
+ * A JGroups member with an RpcDispatcher. Usage: {@code java Caller CONFIG NAME CLUSTER}.
+ *
+ * <p>Reads {@code call MEMBER METHOD TYPE:VALUE...} from standard input, where {@code *} addresses
+ * all other members, and prints {@code row MEMBER TYPE VALUE} for each reply. Its public methods
+ * are the RPC handlers.
  */
 public class Caller implements Receiver {
     private static final long TIMEOUT = 30_000;
@@ -58,7 +59,7 @@ public class Caller implements Receiver {
         throw new IllegalStateException(why);
     }
 
-    /** Something that only Java can read. */
+    /** Returns a value that needs Java serialization. */
     public List<String> list() {
         return new ArrayList<>(List.of("a", "b"));
     }

@@ -11,9 +11,11 @@ import org.jgroups.blocks.atomic.SyncCounter;
 import org.jgroups.util.NameCache;
 
 /**
- * A JGroups member that uses counters. Started as {@code java Counting CONFIG NAME CLUSTER}. On standard
- * input it is told {@code increment COUNTER TIMES}, {@code get COUNTER}, {@code cas COUNTER EXPECTED
- * UPDATE} or {@code stop}; it prints {@code value COUNTER N} for what came of it.
+ * A JGroups member that uses counters. Usage: {@code java Counting CONFIG NAME CLUSTER}.
+ *
+ * <p>Reads {@code increment COUNTER TIMES}, {@code get COUNTER},
+ * {@code cas COUNTER EXPECTED UPDATE} or {@code stop} from standard input, and prints each result
+ * as {@code value COUNTER N}.
  */
 public class Counting implements Receiver {
     public static void main(String[] args) throws Exception {

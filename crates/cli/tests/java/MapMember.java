@@ -11,9 +11,10 @@ import org.jgroups.blocks.ReplicatedHashMap;
 import org.jgroups.util.NameCache;
 
 /**
- * A JGroups member with a ReplicatedHashMap. Started as {@code java MapMember CONFIG NAME CLUSTER}. On
- * standard input it is told what to do with the map, values as {@code TYPE:VALUE}; it prints
- * {@code result ...}, and for {@code list} a line {@code entry KEY = VALUE} for each entry.
+ * A JGroups member with a ReplicatedHashMap. Usage: {@code java MapMember CONFIG NAME CLUSTER}.
+ *
+ * <p>Reads map operations from standard input, with values written as {@code TYPE:VALUE}, and
+ * prints {@code result ...}. {@code list} prints {@code entry KEY = VALUE} for each entry.
  */
 public class MapMember extends ReplicatedHashMap<Object, Object> {
     private static final long STATE_TIMEOUT = 20_000;

@@ -36,19 +36,20 @@ import org.jgroups.stack.ProtocolStack.Position;
 import org.jgroups.util.NameCache;
 
 /**
- * A JGroups member that obeys commands on standard input and reports on standard output, one line
- * each; {@code member.rs} is the same in Rust. Started as
- * {@code java Peer CONFIG NAME CLUSTER [PROTOCOL.FIELD=NUMBER]...}; the
- * property {@code peer.port} is its port, {@code peer.mute} lets nothing out, and
- * {@code peer.wait} has it wait for a line before it connects.
+ * A JGroups member that executes commands from standard input and reports on standard output, one
+ * per line. {@code member.rs} is its Rust counterpart. Usage:
+ * {@code java Peer CONFIG NAME CLUSTER [PROTOCOL.FIELD=NUMBER]...}.
+ *
+ * <p>System properties: {@code peer.port} sets the port, {@code peer.mute} discards all outgoing
+ * messages, and {@code peer.wait} delays the connect until a line is read.
  */
 public class Peer implements Receiver {
-    /** Messages that start with their number are checked; shorter ones are shown. */
+    /** Shorter payloads are printed. Longer ones start with a sequence number and are checked. */
     private static final int SHOWN_BELOW = 100;
-    /** A state is written in pieces: STATE sends a message for each. */
+    /** Chunk size of the state, in bytes. STATE sends one message per chunk. */
     private static final int PIECE = 10_000;
 
-    /** All messages of one sender to one destination: how many, and the hash over their contents. */
+    /** Statistics and content hash of the messages from one sender to one destination. */
     private static final class Stream {
         long messages, bytes, disorder, next = -1;
         final MessageDigest hash = sha256();
@@ -83,13 +84,13 @@ public class Peer implements Receiver {
         }
     }
 
-    /** Waits until a stream is as long as announced. */
+    /** A pending {@code expect} command: the length that a stream must reach. */
     private record Expected(boolean multicast, String from, long messages) {}
 
     private final JChannel channel;
     private final Map<Address, Stream> multicasts = new TreeMap<>(), unicasts = new TreeMap<>();
     private final Map<String, Stream> sent = new TreeMap<>();
-    /** Who was ever in the view. */
+    /** All members that have appeared in a view. */
     private final Set<Address> known = ConcurrentHashMap.newKeySet();
     private final List<Expected> expected = new ArrayList<>();
     private byte[] state = contents(0, 100, "", "");
@@ -216,8 +217,8 @@ public class Peer implements Receiver {
     }
 
     /**
-     * The contents of a message follow from its number, its sender and its destination. With a size
-     * of 0 it is the number, as text.
+     * Returns a payload derived from the sequence number, the sender and the destination. If the
+     * size is 0, the payload is the sequence number as text.
      */
     private static byte[] contents(long number, int size, String from, String to) {
         if (size == 0) {
@@ -254,7 +255,7 @@ public class Peer implements Receiver {
         }
     }
 
-    /** {@code steady MILLIS SIZE MEMBER...}: one multicast and one unicast to each, again and again. */
+    /** {@code steady MILLIS SIZE MEMBER...}: repeats a multicast and a unicast to each member. */
     private void steadily(String[] words) throws Exception {
         if (steady != null) {
             Thread old = steady;
@@ -297,7 +298,7 @@ public class Peer implements Receiver {
         check(multicast);
     }
 
-    /** Reports the streams that have become as long as expected. */
+    /** Reports the streams that have reached their expected length. */
     private void check(boolean multicast) {
         for (Expected e : List.copyOf(expected)) {
             if (e.multicast != multicast) {
@@ -321,7 +322,7 @@ public class Peer implements Receiver {
         }
     }
 
-    /** The state of this member from now on. */
+    /** Replaces this member's state and returns its summary. */
     private Stream fixed(int size) {
         state = contents(0, size, channel.getName(), "state");
         Stream only = new Stream();
@@ -338,7 +339,7 @@ public class Peer implements Receiver {
 
     @Override
     public void setState(InputStream from) throws Exception {
-        // Not readAllBytes: the stream of STATE takes a read of no bytes for its end.
+        // Avoids readAllBytes: STATE's stream treats a zero-length read as EOF.
         ByteArrayOutputStream all = new ByteArrayOutputStream();
         byte[] piece = new byte[PIECE];
         for (int n; (n = from.read(piece)) > 0; ) {
@@ -350,7 +351,7 @@ public class Peer implements Receiver {
         say("state " + only.show());
     }
 
-    /** How many bytes are kept for retransmission. */
+    /** Returns the number of bytes retained for retransmission. */
     private static long kept(ProtocolStack stack) throws Exception {
         Protocol nakack = stack.findProtocol(NAKACK2.class, NAKACK4.class);
         return (Long) nakack.getClass().getMethod("getSizeOfAllMessages").invoke(nakack);
@@ -384,7 +385,7 @@ public class Peer implements Receiver {
         check(multicast);
     }
 
-    /** A view may overtake the request for discovery in which its joiner says its name. */
+    /** Waits for a name: a view may overtake the discovery request that carries it. */
     private static String awaitName(Address member) {
         long end = System.nanoTime() + 1_000_000_000L;
         while (NameCache.get(member) == null && System.nanoTime() < end) {

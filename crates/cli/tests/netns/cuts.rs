@@ -1,73 +1,73 @@
-//! Links that are cut and heal.
+//! Network partitions and their healing.
 
-use crate::world::{NAMES, World, all_talk, view_of};
+use crate::world::{NAMES, World, exchange_messages, view_of};
 use std::time::{Duration, Instant};
 
 crate::tests![
-    two_halves_go_on_alone_and_merge_when_the_cable_is_back,
-    a_host_whose_plug_is_pulled_comes_back,
-    a_member_that_is_heard_but_does_not_get_through_is_let_go_and_comes_back,
-    a_cut_that_is_shorter_than_the_timeout_changes_nothing,
+    partitions_run_independently_and_merge,
+    disconnected_host_merges_back,
+    one_way_failure_excludes_a_member_until_healed,
+    partition_shorter_than_the_timeout_changes_no_view,
 ];
 
 const BOTH: [&str; 2] = ["udp", "tcp"];
 
-fn two_halves_go_on_alone_and_merge_when_the_cable_is_back() {
+fn partitions_run_independently_and_merge() {
     for transport in BOTH {
         let world = World::new(transport);
         let mut all = world.five(&[]);
         world.cable("down");
-        let (here, there) = all.split_at_mut(3);
-        here.iter_mut().for_each(|p| drop(view_of(p, &NAMES[..3])));
-        there.iter_mut().for_each(|p| drop(view_of(p, &NAMES[3..])));
-        all_talk(here, "here");
-        all_talk(there, "there");
+        let (left, right) = all.split_at_mut(3);
+        left.iter_mut().for_each(|p| drop(view_of(p, &NAMES[..3])));
+        right.iter_mut().for_each(|p| drop(view_of(p, &NAMES[3..])));
+        exchange_messages(left, "here");
+        exchange_messages(right, "there");
         world.cable("up");
         let healed = Instant::now();
         for p in &mut all {
             assert_eq!(view_of(p, &NAMES)["merge"], true);
         }
-        println!("{transport}: one view {:?} after the cable was back", healed.elapsed());
-        all_talk(&mut all, "together");
+        println!("{transport}: one view {:?} after healing", healed.elapsed());
+        exchange_messages(&mut all, "together");
     }
 }
 
-fn a_host_whose_plug_is_pulled_comes_back() {
+fn disconnected_host_merges_back() {
     for transport in BOTH {
         let world = World::new(transport);
         let mut all = world.five(&[]);
-        // The coordinator's.
+        // Host 1 runs the coordinator.
         world.plug(1, "down");
         all[1..].iter_mut().for_each(|p| drop(view_of(p, &NAMES[1..])));
         view_of(&mut all[0], &NAMES[..1]);
         world.plug(1, "up");
         all.iter_mut().for_each(|p| drop(view_of(p, &NAMES)));
-        all_talk(&mut all, "back");
+        exchange_messages(&mut all, "back");
     }
 }
 
-/// What E sends to A goes nowhere; all other ways are open.
-fn a_member_that_is_heard_but_does_not_get_through_is_let_go_and_comes_back() {
+/// Packets from E to A are dropped; all other paths work.
+fn one_way_failure_excludes_a_member_until_healed() {
     let world = World::new("tcp");
     let mut all = world.five(&[]);
     world.blackhole("add", 5, 1);
     view_of(&mut all[0], &NAMES[..4]);
-    all_talk(&mut all[..4], "without E");
+    exchange_messages(&mut all[..4], "without E");
     world.blackhole("del", 5, 1);
     all.iter_mut().for_each(|p| drop(view_of(p, &NAMES)));
-    all_talk(&mut all, "with E");
+    exchange_messages(&mut all, "with E");
 }
 
-fn a_cut_that_is_shorter_than_the_timeout_changes_nothing() {
+fn partition_shorter_than_the_timeout_changes_no_view() {
     for transport in BOTH {
         let world = World::new(transport);
         let mut all = world.five(&[]);
         let before = world.sum(5, "CHANNEL.views");
         world.cable("down");
-        // The length of the cut is what is tested.
+        // The partition must stay shorter than the failure detection timeout.
         std::thread::sleep(Duration::from_secs(2));
         world.cable("up");
-        all_talk(&mut all, "still here");
+        exchange_messages(&mut all, "still here");
         assert_eq!(world.sum(5, "CHANNEL.views"), before, "{transport}: a view was installed");
     }
 }

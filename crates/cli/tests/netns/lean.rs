@@ -1,7 +1,7 @@
-//! A member in a process of its own that sends numbered messages at a rate and checks the numbers
-//! that it gets, so that neither its output nor whoever reads it is what limits the rate.
+//! A lightweight member process that multicasts numbered messages at a fixed rate and checks the
+//! sequence numbers it receives. It prints only summaries, so output does not limit the rate.
 //!
-//! It is this test program once more, with its orders in the environment.
+//! The process is this test binary, started again with its arguments in an environment variable.
 
 use rgroups::{Address, Channel, Config, Event, Events, Message};
 use serde_json::json;
@@ -11,30 +11,30 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 
-/// The variable with the orders: transport, name, messages a second, and settings in the form
-/// `PROTOCOL.ATTRIBUTE=VALUE`.
-pub(crate) const ORDERS: &str = "RGROUPS_NETNS_MEMBER";
+/// The environment variable with the member's arguments: transport, name, messages per second, and
+/// settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
+pub(crate) const MEMBER_ENV: &str = "RGROUPS_NETNS_MEMBER";
 
 /// The size of a message in bytes.
 const SIZE: usize = 100;
 
-/// Messages that are due are sent this often.
+/// Interval at which due messages are sent.
 const TICK: Duration = Duration::from_millis(5);
 
-/// The numbers of one sender.
+/// Statistics of the messages from one sender.
 #[derive(Clone, Copy)]
-struct Numbers {
+struct SenderStats {
     messages: u64,
     last: u64,
-    /// How often one was not followed by the next.
+    /// How often a sequence number did not follow its predecessor.
     breaks: u64,
 }
 
-type Book = Arc<Mutex<BTreeMap<Address, (String, Numbers)>>>;
+type SharedStats = Arc<Mutex<BTreeMap<Address, (String, SenderStats)>>>;
 
-/// Does what the orders say, if there are any, and ends the process then.
-pub(crate) fn obey_orders() {
-    let Ok(orders) = std::env::var(ORDERS) else { return };
+/// Runs the member and exits the process if `MEMBER_ENV` is set. Otherwise returns immediately.
+pub(crate) fn run_if_requested() {
+    let Ok(args) = std::env::var(MEMBER_ENV) else { return };
     tracing_subscriber::fmt()
         .with_env_filter("warn")
         .with_writer(std::io::stderr)
@@ -42,7 +42,7 @@ pub(crate) fn obey_orders() {
         .init();
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().expect("a runtime");
-    runtime.block_on(run(&orders.split(' ').collect::<Vec<_>>()));
+    runtime.block_on(run(&args.split(' ').collect::<Vec<_>>()));
     std::process::exit(0);
 }
 
@@ -55,15 +55,17 @@ fn config(transport: &str, settings: &[&str]) -> Config {
     })
 }
 
-/// Sends from `go` on until the input says `quiet` or ends, tells what came whenever it says
-/// `tally`, leaves when it ends.
+/// Executes commands from standard input: `go` starts sending, `quiet` stops it, and `tally` prints
+/// the statistics. At EOF the member stops sending and leaves.
 async fn run(words: &[&str]) {
-    let [transport, name, rate, settings @ ..] = words else { panic!("orders: {words:?}") };
+    let [transport, name, rate, settings @ ..] = words else {
+        panic!("invalid arguments: {words:?}")
+    };
     let rate: f64 = rate.parse().expect("a number");
     let builder = Channel::builder(config(transport, settings)).name(*name);
     let (channel, events) = builder.connect("demo").await.expect("a group to join");
-    let book = Book::default();
-    let reader = tokio::spawn(read(channel.clone(), events, book.clone()));
+    let stats = SharedStats::default();
+    let reader = tokio::spawn(read(channel.clone(), events, stats.clone()));
     let (stop, stopped) = watch::channel(false);
     let mut sender = None;
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
@@ -71,12 +73,12 @@ async fn run(words: &[&str]) {
         let line = lines.next_line().await.ok().flatten();
         match line.as_deref() {
             Some("go") => sender = Some(tokio::spawn(send(channel.clone(), rate, stopped.clone()))),
-            Some("tally") => tally(&book),
+            Some("tally") => tally(&stats),
             _ => {
                 if let Some(sender) = sender.take() {
                     stop.send_replace(true);
                     let sent = sender.await.expect("sending does not fail");
-                    say(&json!({"type": "sent", "messages": sent}));
+                    emit(&json!({"type": "sent", "messages": sent}));
                 }
             }
         }
@@ -84,19 +86,19 @@ async fn run(words: &[&str]) {
             break;
         }
     }
-    channel.close().await.expect("the group lets us go");
+    channel.close().await.expect("the member leaves");
     reader.await.expect("reading does not fail");
-    tally(&book);
+    tally(&stats);
 }
 
-fn say(line: &serde_json::Value) {
+fn emit(line: &serde_json::Value) {
     println!("{line}");
 }
 
-fn tally(book: &Book) {
-    for (name, n) in book.lock().unwrap_or_else(PoisonError::into_inner).values() {
+fn tally(stats: &SharedStats) {
+    for (name, n) in stats.lock().unwrap_or_else(PoisonError::into_inner).values() {
         let (messages, last, breaks) = (n.messages, n.last, n.breaks);
-        say(&json!({
+        emit(&json!({
             "type": "tally", "from": name, "messages": messages, "last": last, "breaks": breaks,
         }));
     }
@@ -116,23 +118,23 @@ async fn send(channel: Channel, rate: f64, stop: watch::Receiver<bool>) -> u64 {
     next
 }
 
-async fn read(channel: Channel, mut events: Events, book: Book) {
+async fn read(channel: Channel, mut events: Events, stats: SharedStats) {
     while let Some(ev) = events.next().await {
         match ev {
             Event::View(v) => {
                 channel.names_known(&v).await;
                 let name = |m: &Address| channel.name_of(*m).unwrap_or_default();
                 let members: Vec<String> = v.members().iter().map(name).collect();
-                say(&json!({"type": "view", "members": members, "merge": v.is_merge()}));
+                emit(&json!({"type": "view", "members": members, "merge": v.is_merge()}));
             }
             Event::Message(m) => {
                 let (Some(from), Some(payload)) = (m.source(), m.bytes()) else { continue };
                 let Some(number) = payload.first_chunk() else { continue };
                 let number = u64::from_be_bytes(*number);
-                let mut book = book.lock().unwrap_or_else(PoisonError::into_inner);
-                let (_, n) = book.entry(from).or_insert_with(|| {
+                let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+                let (_, n) = stats.entry(from).or_insert_with(|| {
                     let name = channel.name_of(from).unwrap_or_default();
-                    (name, Numbers { messages: 0, last: number.wrapping_sub(1), breaks: 0 })
+                    (name, SenderStats { messages: 0, last: number.wrapping_sub(1), breaks: 0 })
                 });
                 n.breaks += u64::from(n.last.wrapping_add(1) != number);
                 (n.messages, n.last) = (n.messages + 1, number);

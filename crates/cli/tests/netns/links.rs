@@ -1,29 +1,29 @@
-//! Addresses, narrow links and small packets.
+//! Separate addresses, slow links and small MTUs.
 
 use crate::common::Proc;
-use crate::world::{LONG, NAMES, World, all_talk, view_of};
+use crate::world::{LONG, NAMES, World, exchange_messages, view_of};
 use std::time::{Duration, Instant};
 
 crate::tests![
-    five_members_on_addresses_of_their_own_talk,
-    an_address_is_used_again_at_once_after_a_kill,
-    a_narrow_link_slows_the_sender_and_loses_nothing,
-    a_member_behind_small_packets_gets_large_messages,
-    datagrams_can_be_kept_below_small_packets,
+    members_on_separate_addresses_exchange_messages,
+    address_is_reused_immediately_after_a_kill,
+    slow_link_throttles_the_sender_without_loss,
+    large_messages_cross_a_small_mtu_over_tcp,
+    small_datagrams_cross_a_small_mtu_over_udp,
 ];
 
 const BOTH: [&str; 2] = ["udp", "tcp"];
 
-fn five_members_on_addresses_of_their_own_talk() {
+fn members_on_separate_addresses_exchange_messages() {
     for transport in BOTH {
         let world = World::new(transport);
         let mut all = world.five(&[]);
-        all_talk(&mut all, "hello");
+        exchange_messages(&mut all, "hello");
     }
 }
 
-/// The host of C is the same, its ports are the same, and its old member is still in the view.
-fn an_address_is_used_again_at_once_after_a_kill() {
+/// The new member reuses C's host and ports while C is still in the view.
+fn address_is_reused_immediately_after_a_kill() {
     for transport in BOTH {
         let world = World::new(transport);
         let mut all = world.five(&[]);
@@ -32,13 +32,13 @@ fn an_address_is_used_again_at_once_after_a_kill() {
         for p in &mut all {
             view_of(p, &["A", "B", "D", "E", "F"]);
         }
-        all_talk(&mut all, "again");
+        exchange_messages(&mut all, "again");
         let merges = world.sum(5, "CHANNEL.merges");
-        assert_eq!(merges, 0, "{transport}: F joined, it did not merge");
+        assert_eq!(merges, 0, "{transport}: F must join without a merge");
     }
 }
 
-/// `receivers` members that add up what they get, at hosts 2 and up, in one view with each other.
+/// Starts `recv --summary` on hosts 2 to 5 and waits for their common view.
 fn receivers(world: &World, count: u64, more: &[&str]) -> Vec<Proc> {
     let count = count.to_string();
     let more = [&["--count", &count, "--summary"], more].concat();
@@ -50,7 +50,8 @@ fn receivers(world: &World, count: u64, more: &[&str]) -> Vec<Proc> {
     all
 }
 
-/// A sends so many generated messages to B, C, D and E, which all get them. How long that took.
+/// Sends `count` generated messages from A, checks that B, C, D and E receive them, and returns the
+/// duration.
 fn send(world: &World, (count, size): (u64, u64), more: &[&str]) -> Duration {
     let receivers = receivers(world, count, more);
     let began = Instant::now();
@@ -70,26 +71,26 @@ fn send(world: &World, (count, size): (u64, u64), more: &[&str]) -> Duration {
     took
 }
 
-/// 8 Mbit a second are 1 MB: 4 MB to one host behind such a link take four seconds.
-fn a_narrow_link_slows_the_sender_and_loses_nothing() {
+/// 8 Mbit/s is 1 MB/s, so 4 MB take four seconds over the slow link.
+fn slow_link_throttles_the_sender_without_loss() {
     for transport in BOTH {
         let world = World::new(transport);
-        world.narrow(4, "8mbit");
+        world.throttle(4, "8mbit");
         let took = send(&world, (400, 10_000), &["-DMFC.max_credits=200k"]);
         println!("{transport}: 4 MB in {took:?}");
         assert!(took >= Duration::from_secs(3), "{transport}: {took:?}, faster than the link");
     }
 }
 
-fn a_member_behind_small_packets_gets_large_messages() {
+fn large_messages_cross_a_small_mtu_over_tcp() {
     let world = World::new("tcp");
     world.mtu(5, 1400);
     send(&world, (20, 200_000), &[]);
 }
 
-/// Datagrams are cut into packets by the sender's host, as large as its own link takes; a switch
-/// drops what is too large for another link. Bundles and fragments below the smallest help.
-fn datagrams_can_be_kept_below_small_packets() {
+/// The sending host fragments datagrams for its own MTU, and the switch drops packets that exceed
+/// the MTU of another link. Keeping bundles and fragments below the smallest MTU avoids this.
+fn small_datagrams_cross_a_small_mtu_over_udp() {
     let world = World::new("udp");
     world.mtu(5, 1400);
     send(&world, (20, 200_000), &["-DUDP.bundler.max_size=1300", "-DFRAG2.frag_size=1000"]);

@@ -1,8 +1,10 @@
-//! Members with addresses of their own: each in a network namespace, on two bridges with a cable
-//! between them, that the tests pull, block and narrow.
+//! Tests with each member in its own network namespace, on two linked bridges. The tests cut,
+//! blackhole and throttle the links.
 //!
-//! Runs if RGROUPS_NETNS is set: nobody's machine gets bridges unasked. Needs root, `ip` and `tc` of iproute2, and a kernel with namespaces, bridges and tbf. Without, no
-//! test runs, and the program says why. One test at a time, as they share the processors.
+//! The tests create bridges, so they run only if `RGROUPS_NETNS` is set. They need root, iproute2
+//! (`ip` and `tc`), and a kernel with namespaces, bridges and tbf. If a prerequisite is missing,
+//! the binary prints the reason and runs no test. Tests run one at a time because they compete for
+//! CPU.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -26,7 +28,7 @@ macro_rules! tests {
 pub(crate) use tests;
 
 fn main() -> ExitCode {
-    lean::obey_orders();
+    lean::run_if_requested();
     let mut arguments = Arguments::from_args();
     arguments.test_threads = Some(1);
     let missing = world::missing();

@@ -1,4 +1,4 @@
-//! Five hosts on two bridges: 1, 2 and 3 here, 4 and 5 there.
+//! Five hosts on two bridges: hosts 1 to 3 on bridge `here`, hosts 4 and 5 on bridge `actual`.
 
 use crate::common::{Proc, names};
 use serde_json::Value;
@@ -6,13 +6,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a group may take to find together, on a busy machine.
+/// Timeout for a group to form on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// What members are called, host by host.
+/// Member names, in host order.
 pub(crate) const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
 
-/// Quick to notice failures and to merge.
+/// Settings for fast failure detection and merging.
 const SETTINGS: [&str; 6] = [
     "-DFD_ALL3.timeout=6s",
     "-DFD_ALL3.interval=1s",
@@ -22,13 +22,13 @@ const SETTINGS: [&str; 6] = [
     "-DSTABLE.desired_avg_gossip=5s",
 ];
 
-/// Why these tests cannot run here, if so.
+/// Returns the reason why these tests cannot run on this machine, if any.
 pub(crate) fn missing() -> Option<String> {
     if !cfg!(target_os = "linux") {
-        return Some("network namespaces are Linux's".into());
+        return Some("network namespaces require Linux".into());
     }
     if std::env::var_os("RGROUPS_NETNS").is_none() {
-        return Some("RGROUPS_NETNS=1 runs them, as root, in two to three minutes".into());
+        return Some("set RGROUPS_NETNS=1 to run as root (two to three minutes)".into());
     }
     let id = Command::new("id").arg("-u").output().ok()?;
     if id.stdout.trim_ascii() != b"0" {
@@ -36,14 +36,14 @@ pub(crate) fn missing() -> Option<String> {
     }
     for tool in ["ip", "tc"] {
         if Command::new(tool).arg("-V").output().is_err() {
-            return Some(format!("there is no {tool} (iproute2)"));
+            return Some(format!("{tool} (iproute2) is not installed"));
         }
     }
     let probe = Namespace::new("probe").err()?;
     Some(format!("no network namespaces: {probe}"))
 }
 
-/// Runs a command of iproute2.
+/// Runs an iproute2 command.
 fn run(words: &str) -> Result<(), String> {
     let mut all = words.split(' ');
     let ended = Command::new(all.next().expect("a program")).args(all).output();
@@ -54,19 +54,19 @@ fn run(words: &str) -> Result<(), String> {
     }
 }
 
-/// Gone when dropped, with everything in it.
+/// A network namespace that is deleted, with its interfaces, when dropped.
 struct Namespace(String);
 
 impl Namespace {
-    fn new(what: &str) -> Result<Namespace, String> {
+    fn new(label: &str) -> Result<Namespace, String> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let n = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("rgroups-{}-{n}-{what}", std::process::id());
+        let name = format!("rgroups-{}-{n}-{label}", std::process::id());
         run(&format!("ip netns add {name}"))?;
         Ok(Namespace(name))
     }
 
-    /// `ip` in this namespace.
+    /// Runs `ip` in this namespace.
     fn ip(&self, words: &str) {
         run(&format!("ip -n {} {words}", self.0)).expect("ip");
     }
@@ -74,12 +74,12 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // If it cannot be removed there is nothing more to be done about it.
+        // Removal is best effort.
         let _ = run(&format!("ip netns del {}", self.0));
     }
 }
 
-/// The hosts, and the switches between them.
+/// The hosts and the bridges that connect them.
 pub(crate) struct World {
     /// `udp` or `tcp`.
     pub(crate) transport: &'static str,
@@ -102,28 +102,28 @@ impl World {
         World { transport, switch, hosts }
     }
 
-    /// Pulls the cable between the bridges, or puts it back.
+    /// Sets the link between the bridges `up` or `down`.
     pub(crate) fn cable(&self, how: &str) {
         self.switch.ip(&format!("link set cable0 {how}"));
     }
 
-    /// Pulls the plug of a host, or puts it back.
+    /// Sets the bridge port of a host `up` or `down`.
     pub(crate) fn plug(&self, host: usize, how: &str) {
         self.switch.ip(&format!("link set port{host} {how}"));
     }
 
-    /// What `host` sends to `to` goes nowhere (`add`), or there again (`del`).
+    /// Adds (`add`) or removes (`del`) a blackhole route from `host` to `to`.
     pub(crate) fn blackhole(&self, how: &str, host: usize, to: usize) {
         self.ip(host, &format!("route {how} blackhole 10.77.0.{to}/32"));
     }
 
-    /// `ip` at a host.
+    /// Runs `ip` on a host.
     pub(crate) fn ip(&self, host: usize, words: &str) {
         self.hosts[host - 1].ip(words);
     }
 
-    /// Makes the link to a host narrow, in both directions: bits in a second.
-    pub(crate) fn narrow(&self, host: usize, rate: &str) {
+    /// Limits a host's link in both directions to `rate`, such as `8mbit`.
+    pub(crate) fn throttle(&self, host: usize, rate: &str) {
         let limit = format!("root tbf rate {rate} burst 32kbit latency 400ms");
         let at = &self.hosts[host - 1].0;
         run(&format!("tc -n {at} qdisc add dev eth0 {limit}")).expect("tc");
@@ -131,13 +131,13 @@ impl World {
         run(&format!("tc -n {at} qdisc add dev {port} {limit}")).expect("tc");
     }
 
-    /// Makes both ends of the link to a host take no larger packets.
+    /// Sets the MTU at both ends of a host's link.
     pub(crate) fn mtu(&self, host: usize, mtu: u32) {
         self.ip(host, &format!("link set eth0 mtu {mtu}"));
         self.switch.ip(&format!("link set port{host} mtu {mtu}"));
     }
 
-    /// A command of ours at a host.
+    /// Starts an `rgroups` command on a host.
     pub(crate) fn start(&self, host: usize, command: &[&str]) -> Proc {
         let mut ip = Command::new("ip");
         ip.args([
@@ -151,7 +151,7 @@ impl World {
         Proc::start_as(ip)
     }
 
-    /// A lean member (see `lean`) at a host, which sends so many messages a second.
+    /// Starts a lightweight member (see `lean`) on a host, sending `rate` messages per second.
     pub(crate) fn lean(&self, host: usize, name: &str, rate: f64) -> Proc {
         let mut words = vec![self.transport.to_owned(), name.to_owned(), rate.to_string()];
         words.extend(self.settings(host));
@@ -163,12 +163,12 @@ impl World {
         }
         let mut ip = Command::new("ip");
         ip.args(["netns", "exec", &self.hosts[host - 1].0]);
-        ip.arg(std::env::current_exe().expect("we run"));
-        ip.env(crate::lean::ORDERS, words.join(" "));
+        ip.arg(std::env::current_exe().expect("the path of the test binary"));
+        ip.env(crate::lean::MEMBER_ENV, words.join(" "));
         Proc::start_as(ip)
     }
 
-    /// Where a member at a host is.
+    /// Returns the transport settings of a member on a host.
     fn settings(&self, host: usize) -> [String; 3] {
         let transport = self.transport.to_uppercase();
         [
@@ -178,7 +178,7 @@ impl World {
         ]
     }
 
-    /// A command of ours that joins the group from a host.
+    /// Starts an `rgroups` command that joins the group from a host.
     pub(crate) fn member(&self, host: usize, command: &str, name: &str, more: &[&str]) -> Proc {
         let hosts: Vec<String> = (1..=5).map(|i| format!("--hosts=10.77.0.{i}:7800")).collect();
         let settings = self.settings(host).map(|s| format!("-D{s}"));
@@ -193,7 +193,7 @@ impl World {
         self.start(host, &args)
     }
 
-    /// Five members that chat, one at each host, in one view.
+    /// Starts a `chat` member on each host and waits for the common view.
     pub(crate) fn five(&self, more: &[&str]) -> Vec<Proc> {
         let mut all: Vec<Proc> = Vec::new();
         for (i, name) in NAMES.iter().enumerate() {
@@ -201,36 +201,36 @@ impl World {
             p.find(LONG, |v| v["type"] == "view" && names(v).len() == i + 1);
             all.push(p);
         }
-        // The last one has told its view.
+        // The last member has already reported the full view.
         for p in &mut all[..4] {
             view_of(p, &NAMES);
         }
         all
     }
 
-    /// The sum of what all members at these hosts say to this question.
+    /// Probes `attribute` until `members` members respond, and returns the sum of the values.
     pub(crate) fn sum(&self, members: usize, attribute: &str) -> u64 {
         let key = format!("jmx={attribute}");
         let end = Instant::now() + LONG;
         loop {
             let args = ["probe", "--bind", "10.77.0.1", "--timeout", "2s", &key];
             let ended = self.start(1, &args).end(LONG);
-            let answers: Vec<Value> =
+            let responses: Vec<Value> =
                 ended.objects().into_iter().filter(|o| o["type"] == "member").collect();
-            if answers.len() == members {
-                return answers.iter().map(value).sum();
+            if responses.len() == members {
+                return responses.iter().map(value).sum();
             }
-            assert!(Instant::now() < end, "{members} members do not answer: {ended:?}");
+            assert!(Instant::now() < end, "expected {members} responses: {ended:?}");
         }
     }
 }
 
-/// The number in an answer such as `{"MFC": "{waiting_bytes=7}"}`.
-fn value(answer: &Value) -> u64 {
-    let entries = answer["entries"].as_object().expect("entries");
+/// Extracts the number from a response such as `{"MFC": "{waiting_bytes=7}"}`.
+fn value(response: &Value) -> u64 {
+    let entries = response["entries"].as_object().expect("entries");
     let text = entries.values().next().and_then(Value::as_str).unwrap_or_default();
     let number = text.trim_matches(['{', '}']).rsplit_once('=').map_or("", |(_, n)| n);
-    number.parse().unwrap_or_else(|_| panic!("no number in {answer}"))
+    number.parse().unwrap_or_else(|_| panic!("no number in {response}"))
 }
 
 fn host(i: usize, switch: &Namespace) -> Namespace {
@@ -244,24 +244,24 @@ fn host(i: usize, switch: &Namespace) -> Namespace {
     host
 }
 
-/// Waits for a view of exactly these, in any order.
+/// Waits for a view of exactly these members, in any order. `members` must be sorted.
 pub(crate) fn view_of(p: &mut Proc, members: &[&str]) -> Value {
     let same = |v: &Value| {
-        let mut there = names(v);
-        there.sort_unstable();
-        there == members
+        let mut actual = names(v);
+        actual.sort_unstable();
+        actual == members
     };
     p.find(LONG, |v| v["type"] == "view" && same(v)).1
 }
 
-/// Everybody says something, and everybody hears all of it.
-pub(crate) fn all_talk(all: &mut [Proc], what: &str) {
+/// Makes every member multicast a line, and waits until all members have received all lines.
+pub(crate) fn exchange_messages(all: &mut [Proc], label: &str) {
     for (i, p) in all.iter_mut().enumerate() {
-        p.write(&format!("{what} {i}"));
+        p.write(&format!("{label} {i}"));
     }
     let n = all.len();
     for p in all.iter_mut() {
-        let mut left: Vec<String> = (0..n).map(|i| format!("{what} {i}")).collect();
+        let mut left: Vec<String> = (0..n).map(|i| format!("{label} {i}")).collect();
         while !left.is_empty() {
             let (_, v) = p.find(LONG, |v| v["type"] == "message");
             left.retain(|text| v["text"] != **text);

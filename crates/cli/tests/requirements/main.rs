@@ -1,12 +1,16 @@
-//! The requirements that this toolkit exists for, each with the tests that show it.
+//! The requirements of rgroups, each with the tests that verify it.
 //!
-//! Every requirement has an id ([`catalogue`]); the modules below list their tests with the ids
-//! that each covers. `cargo test -p rgroups-cli --test requirements` runs them like any other tests
-//! (with filters, in parallel) and prints the table of ids, tests and results at the end of a whole
-//! run; with `RGROUPS_WRITE_TABLE=1` it also writes it to `docs/reference/requirements.md`. Tests that run
-//! many seeds or large amounts do less of it than the requirement says, unless
-//! `RGROUPS_REQUIREMENTS=whole` ([`amount`]); such a run writes its figures to
-//! `docs/requirements-whole.md`.
+//! Every requirement has an id ([`catalogue`]), and each module lists its tests with the ids that
+//! they cover. The tests support filters and run in parallel like any others:
+//!
+//! ```text
+//! cargo test -p rgroups-cli --features full --test requirements
+//! ```
+//!
+//! One test checks that `docs/reference/requirements.md` matches the catalogue; with
+//! `RGROUPS_REWRITE=1` it regenerates the page. Tests that need many seeds or large amounts of data
+//! run at a reduced size ([`amount`]). `RGROUPS_REQUIREMENTS=whole` selects the full size and
+//! prints the amounts and run times.
 
 mod catalogue;
 mod s0;
@@ -28,7 +32,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use table::Outcome;
 
-/// A test and the requirements it shows.
+/// A test and the requirements that it covers.
 pub(crate) struct Test {
     ids: &'static [&'static str],
     name: &'static str,
@@ -46,23 +50,24 @@ macro_rules! tests {
 pub(crate) use tests;
 
 thread_local! {
-    /// The amounts of the test that runs in this thread.
+    /// The amounts used by the test that runs on this thread.
     static AMOUNTS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// How much a test is to do: as much as the requirement says (`whole`), if that is asked for.
-pub(crate) fn amount(usual: u64, whole: u64, of: &str) -> u64 {
+/// Returns `whole` in a full-size run and `usual` otherwise, and records the amount with its
+/// `unit`.
+pub(crate) fn amount(usual: u64, whole: u64, unit: &str) -> u64 {
     let n = if is_whole() { whole } else { usual };
-    AMOUNTS.with_borrow_mut(|all| all.push(format!("{} {of}", table::grouped(n))));
+    AMOUNTS.with_borrow_mut(|all| all.push(format!("{} {unit}", table::grouped(n))));
     n
 }
 
-/// Whether the requirements are to be shown in the size that they name.
+/// Returns whether the tests run at the full size that the requirements specify.
 fn is_whole() -> bool {
-    std::env::var("RGROUPS_REQUIREMENTS").is_ok_and(|wish| wish == "whole")
+    std::env::var("RGROUPS_REQUIREMENTS").is_ok_and(|value| value == "whole")
 }
 
-/// All tests, module by module.
+/// Returns the tests of all modules.
 fn all() -> Vec<Test> {
     let mut all = Vec::new();
     all.extend(s0::tests());
@@ -83,20 +88,18 @@ fn main() -> ExitCode {
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let rows: Vec<(&'static str, &'static [&'static str])> =
         tests.iter().map(|t| (t.name, t.ids)).collect();
-    let trials = tests.into_iter().map(|test| trial(test, &outcomes)).collect();
+    let mut trials: Vec<Trial> = tests.into_iter().map(|test| trial(test, &outcomes)).collect();
+    let page = table::render(&rows);
+    trials.push(Trial::test("page_is_up_to_date", move || table::check_page(&page)));
     let conclusion = libtest_mimic::run(&arguments, trials);
-    let outcomes = outcomes.lock().expect("no test holds it any more");
-    let wrong = catalogue::mistakes(&rows);
-    if !wrong.is_empty() {
-        eprintln!("{}", wrong.join("\n"));
+    let outcomes = outcomes.lock().expect("all tests have finished");
+    let problems = catalogue::errors(&rows);
+    if !problems.is_empty() {
+        eprintln!("{}", problems.join("\n"));
         return ExitCode::FAILURE;
     }
-    if !arguments.list && conclusion.num_filtered_out == 0 {
-        let text = table::render(&rows, &outcomes);
-        match is_whole() {
-            true => table::tell("requirements-whole.md", &table::render_whole(&outcomes)),
-            false => table::tell("requirements.md", &text),
-        }
+    if !arguments.list && is_whole() {
+        table::print_amounts(&outcomes);
     }
     conclusion.exit_code()
 }
@@ -109,15 +112,15 @@ fn trial(test: Test, outcomes: &Arc<Mutex<Vec<Outcome>>>) -> Trial {
         let ran = std::panic::catch_unwind(test.run);
         outcomes.lock().expect("pushing does not panic").push(Outcome {
             name: test.name,
-            held: ran.is_ok(),
+            passed: ran.is_ok(),
             took: began.elapsed(),
             amounts: AMOUNTS.take(),
         });
-        ran.map_err(|panic| Failed::from(said(&*panic)))
+        ran.map_err(|panic| Failed::from(panic_message(&*panic)))
     })
 }
 
-fn said(panic: &(dyn std::any::Any + Send)) -> String {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("panicked").to_owned()
 }

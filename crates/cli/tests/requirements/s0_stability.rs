@@ -1,5 +1,5 @@
-//! S0-22 to S0-25: what everybody has is purged, by time and by volume, and a member that is behind
-//! is named.
+//! S0-22 to S0-25: stable messages are purged, stability runs by time and by volume, and a lagging
+//! member is named.
 
 use crate::s2::lone::{Lone, tagged, view_of};
 use crate::s2::{SECOND, cast, gauge, group, id, is_whole, reporting_after};
@@ -12,10 +12,10 @@ use rgroups_core::{Duration, Query};
 use rgroups_sim::{Cluster, Outgoing};
 
 crate::tests![
-    what_all_have_is_gone_and_who_asks_for_it_is_told => "S0-22";
-    reports_by_time_keep_their_average_and_do_not_bunch => "S0-23";
-    reports_by_volume_come_once_and_begin_anew => "S0-24";
-    who_sends_without_loopback_counts_its_own_bytes => "S0-24";
+    request_for_a_purged_message_gets_the_stability_vector => "S0-22";
+    timed_reports_keep_their_average_and_are_spread_out => "S0-23";
+    max_bytes_triggers_one_report_and_resets_the_count => "S0-24";
+    sends_without_loopback_count_towards_max_bytes => "S0-24";
     a_frozen_member_is_named_and_memory_stays_bounded => "S0-25";
 ];
 
@@ -25,13 +25,14 @@ fn kept(c: &Cluster, at: &str) -> u64 {
     gauge(c, at, "num_kept_messages")
 }
 
-fn what_all_have_is_gone_and_who_asks_for_it_is_told() {
+fn request_for_a_purged_message_gets_the_stability_vector() {
     let mut c = group(reporting_after(50_000).with("STABLE", "desired_avg_gossip", "5000"), &NAMES);
     cast(&mut c, "A", 100, 1_000);
     c.run_for(SECOND / 10);
     assert!(c.run_until(60 * SECOND, |c| NAMES.iter().all(|n| kept(c, n) == 0)));
 
-    // Between tagged members a request for what is gone is answered by the vector, now and then.
+    // Between rgroups members, a retransmission request for a purged message gets the stability
+    // vector as its response, at a limited rate.
     let view = view_of(2);
     let config = StableConfig { desired_avg_gossip: Duration::ZERO, max_bytes: ByteSize(12_800) };
     let (mut a, mut b) = (Lone::new(1, &view, config.clone()), Lone::new(2, &view, config));
@@ -40,14 +41,14 @@ fn what_all_have_is_gone_and_who_asks_for_it_is_told() {
     }
     exchange(&mut a, &mut b);
     assert_eq!([a.gauge("num_kept_messages"), b.gauge("num_kept_messages")], [0, 0]);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..100 {
-        a.asked_for(tagged(2), tagged(1), 50);
+        a.arrive_xmit_request(tagged(2), tagged(1), 50);
         a.run(Duration::from_millis(10));
-        answers.extend(a.sent());
+        responses.extend(a.sent());
     }
-    assert!((1..=3).contains(&answers.len()), "{} answers in a second", answers.len());
-    assert!(answers.iter().all(|m| kind(m) == Some(StableKind::Stability)));
+    assert!((1..=3).contains(&responses.len()), "{} responses in a second", responses.len());
+    assert!(responses.iter().all(|m| kind(m) == Some(StableKind::Stability)));
 }
 
 fn kind(m: &Message) -> Option<StableKind> {
@@ -68,8 +69,8 @@ fn exchange(a: &mut Lone, b: &mut Lone) {
     }
 }
 
-/// 2,000 average intervals of ten members.
-fn reports_by_time_keep_their_average_and_do_not_bunch() {
+/// Runs ten members for 2,000 average intervals each.
+fn timed_reports_keep_their_average_and_are_spread_out() {
     let every = 50 * SECOND;
     let config = StableConfig { desired_avg_gossip: every, max_bytes: ByteSize(0) };
     let view = view_of(11);
@@ -78,7 +79,7 @@ fn reports_by_time_keep_their_average_and_do_not_bunch() {
         let mut member = Lone::new(me, &view, config.clone());
         let mut reports = 0u32;
         while reports < 2_000 {
-            // Never past the next report by more than a moment.
+            // Advances only to the next deadline, so that each report gets an exact time.
             let at = member.stack.poll_deadline().expect("a report is planned");
             member.run(at.since(member.now));
             let sent = member.sent();
@@ -90,14 +91,14 @@ fn reports_by_time_keep_their_average_and_do_not_bunch() {
             }
         }
         let mean = member.now.since(rgroups_core::Time::ZERO) / 2_000;
-        let (least, most) = (every * 95 / 100, every * 105 / 100);
-        assert!((least..=most).contains(&mean), "member {me}: {mean:?}");
+        let (least, peak) = (every * 95 / 100, every * 105 / 100);
+        assert!((least..=peak).contains(&mean), "member {me}: {mean:?}");
     }
-    let most = in_second.iter().max().expect("seconds");
-    assert!(*most <= 6, "{most} of ten members report in the same second");
+    let peak = in_second.iter().max().expect("seconds");
+    assert!(*peak <= 6, "{peak} of ten members report in the same second");
 }
 
-fn reports_by_volume_come_once_and_begin_anew() {
+fn max_bytes_triggers_one_report_and_resets_the_count() {
     let mut c = group(reporting_after(400_000), &NAMES);
     let before: Vec<u64> = NAMES.iter().map(|n| gauge(&c, n, "stable_sent")).collect();
     let reports = |c: &Cluster| -> Vec<u64> {
@@ -105,20 +106,20 @@ fn reports_by_volume_come_once_and_begin_anew() {
     };
     cast(&mut c, "A", 3, 100_000);
     c.run_for(SECOND);
-    assert_eq!(reports(&c), [0; 3], "below the volume nobody reports");
+    assert_eq!(reports(&c), [0; 3], "no reports below max_bytes");
     cast(&mut c, "A", 1, 110_000);
     c.run_for(SECOND);
     assert_eq!(reports(&c), [1; 3]);
-    assert!(NAMES.iter().all(|n| stability(&c, n).bytes == 0), "all count from 0 again");
+    assert!(NAMES.iter().all(|n| stability(&c, n).bytes == 0), "the byte counts are reset");
     assert!(NAMES.iter().all(|n| kept(&c, n) == 0));
 }
 
-fn who_sends_without_loopback_counts_its_own_bytes() {
+fn sends_without_loopback_count_towards_max_bytes() {
     let mut c = group(reporting_after(400_000), &NAMES);
     let before = gauge(&c, "B", "stable_sent");
     let own = Outgoing { loopback: false, ..Outgoing::new(None, 100_000) };
     for _ in 0..5 {
-        c.send("B", &own).expect("it runs");
+        c.send("B", &own).expect("the member is running");
     }
     c.run_for(SECOND);
     assert_eq!(gauge(&c, "B", "stable_sent") - before, 1);
@@ -126,20 +127,21 @@ fn who_sends_without_loopback_counts_its_own_bytes() {
 }
 
 fn stability(c: &Cluster, at: &str) -> StabilityGauge {
-    match c.node(at).expect("it runs").stack().ask(|reply| Query::Stability(reply)) {
+    match c.node(at).expect("the member is running").stack().ask(|reply| Query::Stability(reply)) {
         Some(gauge) => gauge,
         _ => panic!("no STABLE"),
     }
 }
 
-/// Payload bytes of multicasts that are kept at `at`.
+/// Returns the payload bytes of the multicasts retained at `at`.
 fn retained(c: &Cluster, at: &str) -> u64 {
-    let answers = c.node(at).expect("it runs").stack().ask_all(|reply| Query::Windows(reply));
-    let lists = answers.into_iter();
+    let responses =
+        c.node(at).expect("the member is running").stack().ask_all(|reply| Query::Windows(reply));
+    let lists = responses.into_iter();
     lists.flatten().filter(|w| w.kind == WindowKind::Multicast).map(|w| w.bytes).sum()
 }
 
-/// D stops; A sends for ever, also messages that flow control does not hold back.
+/// D is paused while A keeps sending.
 fn a_frozen_member_is_named_and_memory_stays_bounded() {
     const ROUND: u64 = 50_000;
     const CREDITS: u64 = 50_000;
@@ -152,18 +154,18 @@ fn a_frozen_member_is_named_and_memory_stays_bounded() {
     c.run_for(SECOND);
     c.freeze("D");
     let first = stability(&c, "A").oldest.expect("ten messages are not stable");
-    // INVARIANTS F1, for four members.
+    // The bound of invariant F1, for four members.
     let ceiling = 4 * ROUND * 5 + CREDITS * 4;
-    let mut most = 0;
+    let mut peak = 0;
     for _ in 0..200 {
         cast(&mut c, "A", 2, 1_000);
         c.run_for(Duration::from_millis(100));
-        most = names[..3].iter().map(|n| retained(&c, n)).max().unwrap_or(0).max(most);
+        peak = names[..3].iter().map(|n| retained(&c, n)).max().unwrap_or(0).max(peak);
     }
     assert!(is_whole(&c, &names), "D is still a member");
-    assert!(most <= ceiling, "{most} above {ceiling}");
+    assert!(peak <= ceiling, "{peak} above {ceiling}");
     let gauge = stability(&c, "A");
-    assert_eq!(gauge.waiting_for, [id(&c, "D")], "who holds it back");
+    assert_eq!(gauge.waiting_for, [id(&c, "D")], "the member that delays stability");
     let oldest = gauge.oldest.expect("something is not stable");
     assert_eq!(oldest.sender, id(&c, "A"));
     assert_eq!(oldest, first, "the oldest is the same as twenty seconds ago");

@@ -1,4 +1,4 @@
-//! S0-21: all members keep what they received, and serve it when its sender is gone.
+//! S0-21: members retain received messages and retransmit them after the sender has crashed.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};
@@ -8,15 +8,15 @@ use rgroups_sim::oracle::tails;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 crate::tests![
-    a_tail_that_one_survivor_has_all_deliver => "S0-21";
-    a_tail_whose_only_holder_dies_nobody_delivers => "S0-21";
+    tail_held_by_one_survivor_is_delivered_by_all => "S0-21";
+    tail_is_not_delivered_if_its_only_holder_crashes => "S0-21";
 ];
 
 const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
 const TAIL: usize = 3;
 
-/// A sender dies when exactly one survivor has its last messages. The first request for them is
-/// lost. Dies the holder too before it answers?
+/// A run in which the sender crashes while exactly one survivor holds its tail, and the first
+/// request for the tail is lost. Optionally the holder also crashes before it responds.
 struct Run {
     cluster: Cluster,
     tail: Vec<MessageId>,
@@ -60,9 +60,9 @@ fn run(seed: u64, holder_dies: bool) -> Run {
     let left = survivors.clone();
     let together =
         |c: &Cluster| left.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == left.len()));
-    assert!(c.run_until(Duration::from_secs(30), together), "seed {seed}: one view of who is left");
-    let broken = tails::check(c.history());
-    assert!(broken.is_empty(), "seed {seed}: {broken:?}");
+    assert!(c.run_until(Duration::from_secs(30), together), "seed {seed}: survivors' view");
+    let violations = tails::check(c.history());
+    assert!(violations.is_empty(), "seed {seed}: {violations:?}");
     Run { cluster: c, tail, survivors }
 }
 
@@ -86,11 +86,11 @@ fn gauge(c: &Cluster, name: &str, which: &str) -> u64 {
 }
 
 impl Run {
-    /// How many messages of the tail the application of `name` was given.
+    /// Returns the number of tail messages delivered at `name`.
     fn delivered(&self, name: &str) -> usize {
-        let life = self.cluster.life(name).expect("it survives");
+        let incarnation = self.cluster.incarnation(name).expect("a surviving member");
         let of_the_tail = |w: &EventKind| matches!(w, EventKind::Delivered { message, .. } if self.tail.contains(message));
-        self.cluster.history().facts_of(life).filter(|(_, f)| of_the_tail(&f.what)).count()
+        self.cluster.history().facts_of(incarnation).filter(|(_, f)| of_the_tail(&f.event)).count()
     }
 
     fn repaired(&self) -> u64 {
@@ -100,21 +100,21 @@ impl Run {
     }
 }
 
-fn a_tail_that_one_survivor_has_all_deliver() {
+fn tail_held_by_one_survivor_is_delivered_by_all() {
     for seed in 0..crate::amount(10, 10_000, "seeds") {
         let run = run(seed, false);
         for name in &run.survivors {
             assert_eq!(run.delivered(name), TAIL, "seed {seed}: {name} has the whole tail");
         }
-        assert!(run.repaired() > 0, "seed {seed}: nobody gave anybody anything");
+        assert!(run.repaired() > 0, "seed {seed}: no message was repaired");
     }
 }
 
-fn a_tail_whose_only_holder_dies_nobody_delivers() {
+fn tail_is_not_delivered_if_its_only_holder_crashes() {
     for seed in 0..crate::amount(10, 10_000, "seeds") {
         let run = run(seed, true);
         for name in &run.survivors {
-            assert_eq!(run.delivered(name), 0, "seed {seed}: {name} cannot have it from anybody");
+            assert_eq!(run.delivered(name), 0, "seed {seed}: {name} delivered part of a lost tail");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! S1-1: everybody has everything of everybody, and what that costs.
+//! S1-1: a flush waits until every member has the earlier messages of all members. Tests its
+//! guarantee and cost.
 
 use crate::world::*;
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
@@ -8,15 +9,15 @@ use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;
 
 crate::tests![
-    when_flush_returns_everybody_has_consumed_what_anybody_had_sent => "S1-1";
+    flush_returns_after_all_earlier_messages_are_consumed => "S1-1";
     a_flush_waits_for_an_application_and_names_it => "S1-1";
-    a_flush_does_not_wait_for_who_has_left => "S1-1";
+    flush_does_not_wait_for_departed_members => "S1-1";
     a_flush_costs_four_messages_for_each_other_member => "S1-1";
 ];
 
-fn flush(c: &mut Cluster, who: &str, number: u32, timeout: Option<Duration>) -> MessageId {
+fn flush(c: &mut Cluster, member: &str, number: u32, timeout: Option<Duration>) -> MessageId {
     let id = MessageId(2_000_000 + number);
-    c.command(who, Command::Flush { op: OpId(u64::from(id.0)), timeout });
+    c.command(member, Command::Flush { op: OpId(u64::from(id.0)), timeout });
     id
 }
 
@@ -27,34 +28,38 @@ fn flushed(c: &Cluster, call: MessageId) -> Option<(usize, SyncOutcome)> {
     }
 }
 
-/// Everybody sends, out of band or not, with 20 % loss, and one flushes in the middle of it.
-fn when_flush_returns_everybody_has_consumed_what_anybody_had_sent() {
+/// All members send regular and out-of-band messages with 20 % loss, and one of them flushes
+/// meanwhile.
+fn flush_returns_after_all_earlier_messages_are_consumed() {
     let names = ["A", "B", "C", "D"];
     for seed in 0..crate::amount(15, 1_000, "seeds") {
         let mut c = group(4, 6000 + seed);
         c.set_links(Link { loss: 0.2, ..Link::lan() });
         let mut sent = Vec::new();
         for _ in 0..5 {
-            for who in names {
-                sent.push(cast(&mut c, who, 500));
+            for member in names {
+                sent.push(cast(&mut c, member, 500));
                 let how =
                     rgroups_sim::Outgoing { oob: true, ..rgroups_sim::Outgoing::new(None, 500) };
-                sent.push(send(&mut c, who, &how));
+                sent.push(send(&mut c, member, &how));
             }
             c.run_for(MS);
         }
         let caller = names[(seed % 4) as usize];
         let call = flush(&mut c, caller, 0, None);
-        // What is sent from now on is not waited for.
+        // The flush does not wait for messages sent after this point.
         cast(&mut c, "B", 500);
         assert!(c.run_until(SECOND * 60, |c| flushed(c, call).is_some()), "seed {seed}");
-        let (end, o) = flushed(&c, call).expect("it has ended");
+        let (end, o) = flushed(&c, call).expect("the wait has ended");
         assert_eq!((o.end, o.acknowledged.len()), (SyncEnd::Complete, 4));
         for m in sent {
-            for who in names {
-                let at =
-                    if who == caller { delivered_at(&c, who, m) } else { taken_at(&c, who, m) };
-                assert!(at.is_some_and(|at| at < end), "seed {seed}: {who} lacks {m:?}");
+            for member in names {
+                let at = if member == caller {
+                    delivered_at(&c, member, m)
+                } else {
+                    taken_at(&c, member, m)
+                };
+                assert!(at.is_some_and(|at| at < end), "seed {seed}: {member} lacks {m:?}");
             }
         }
     }
@@ -68,7 +73,7 @@ fn a_flush_waits_for_an_application_and_names_it() {
     let short = flush(&mut c, "A", 0, Some(SECOND));
     let long = flush(&mut c, "A", 1, None);
     c.run_for(SECOND * 2);
-    let (_, o) = flushed(&c, short).expect("its time is over");
+    let (_, o) = flushed(&c, short).expect("the flush has timed out");
     assert_eq!((o.end, o.missing.len()), (SyncEnd::TimedOut, 1));
     assert_eq!(c.history().name_of(o.missing[0]), "C");
     assert!(flushed(&c, long).is_none());
@@ -77,17 +82,17 @@ fn a_flush_waits_for_an_application_and_names_it() {
     assert_eq!(flushed(&c, long).expect("C has consumed").1.end, SyncEnd::Complete);
 }
 
-fn a_flush_does_not_wait_for_who_has_left() {
+fn flush_does_not_wait_for_departed_members() {
     let mut c = group(3, 62);
     c.power_off("C");
     let call = flush(&mut c, "A", 0, None);
     assert!(c.run_until(SECOND * 120, |c| flushed(c, call).is_some()));
-    let (_, o) = flushed(&c, call).expect("it has ended");
+    let (_, o) = flushed(&c, call).expect("the wait has ended");
     assert_eq!((o.end, o.acknowledged.len(), o.left.len()), (SyncEnd::Complete, 2, 1));
 }
 
-/// Messages between hosts that a quiet group exchanges for one flush, and for one synchronous send
-/// at level "delivered": the per-sender form.
+/// Counts the messages that a quiet group exchanges for one flush, and for one synchronous send at
+/// level `OnDeliver`, which is the per-sender flush.
 fn a_flush_costs_four_messages_for_each_other_member() {
     let largest = crate::amount(16, 64, "members");
     for n in [4, 16, 64].into_iter().filter(|n| *n as u64 <= largest) {
@@ -101,7 +106,7 @@ fn a_flush_costs_four_messages_for_each_other_member() {
         let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);
         let (before, per_sender) = (rsvp(&c), total(&c));
-        assert_eq!(before, 2 * others, "the message, and an answer of each other member");
+        assert_eq!(before, 2 * others, "one message and one acknowledgement per other member");
         c.run_for(SECOND * 10);
         let (rsvp_before, total_before) = (rsvp(&c), total(&c));
         let call = flush(&mut c, "A", 0, None);
@@ -113,10 +118,10 @@ fn a_flush_costs_four_messages_for_each_other_member() {
 }
 
 fn rsvp(c: &Cluster) -> u64 {
-    let census = c.network().census().expect("it was started");
+    let census = c.network().census().expect("started earlier");
     census.iter().filter(|(label, _)| label.starts_with("RSVP")).map(|(_, n)| n).sum()
 }
 
 fn total(c: &Cluster) -> u64 {
-    c.network().census().expect("it was started").iter().map(|(_, n)| n).sum()
+    c.network().census().expect("started earlier").iter().map(|(_, n)| n).sum()
 }

@@ -1,4 +1,4 @@
-//! S1: what was lost in front of a message that somebody waits for; unicasts and subsets.
+//! S1: losses before a synchronous message, synchronous unicasts, and subsets of receivers.
 
 use crate::world::*;
 use rgroups_core::plan::StackPlan;
@@ -10,19 +10,19 @@ use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing};
 
 crate::tests![
-    a_view_that_is_lost_on_the_way_to_one_member_is_installed_there_soon => "S1-2";
-    the_installer_of_a_view_waits_for_those_who_lack_it => "S1-2";
+    lost_view_is_retransmitted_promptly => "S1-2";
+    coordinator_waits_for_missing_view_acks => "S1-2";
     a_lost_last_message_is_found_by_its_announcement => "S1-3", "S4-6";
     a_lost_last_message_is_found_by_stability => "S1-3", "S1-4", "S4-7";
-    a_lost_last_message_that_somebody_waits_for_is_repeated => "S1-3", "S1-4", "S4-6", "S4-7";
-    a_gap_in_front_of_an_awaited_message_is_asked_for_within_a_millisecond => "S1-11", "S4-10";
-    an_acknowledgement_waits_for_what_was_sent_before => "S1-12", "S4-10";
-    out_of_band_messages_wait_as_well => "S1-12", "S4-2", "S4-10";
-    who_crashes_when_its_send_returns_leaves_no_gap => "S1-13", "S4-10";
+    lost_last_sync_message_is_retransmitted => "S1-3", "S1-4", "S4-6", "S4-7";
+    gap_before_a_sync_message_is_requested_promptly => "S1-11", "S4-10";
+    contiguous_ack_waits_for_earlier_messages => "S1-12", "S4-10";
+    contiguous_ack_of_oob_message_waits_for_earlier_ones => "S1-12", "S4-2", "S4-10";
+    crash_after_a_contiguous_send_leaves_no_gap => "S1-13", "S4-10";
     a_unicast_waits_for_its_receiver => "S1-14";
     a_unicast_whose_receiver_dies_ends_with_left => "S1-14";
-    a_unicast_that_is_lost_is_no_success => "S1-14";
-    a_subset_waits_for_nobody_else => "S1-15";
+    lost_sync_unicast_times_out => "S1-14";
+    subset_send_waits_only_for_the_subset => "S1-15";
 ];
 
 fn plan(announcements: bool, gossip: Duration) -> StackPlan {
@@ -44,11 +44,11 @@ fn lose_view(c: &mut Cluster, times: Option<u32>) {
     c.add_rule(Rule::new(pattern, Action::Drop, times));
 }
 
-fn members(c: &Cluster, who: &str) -> usize {
-    c.view(who).map_or(0, |v| v.members.len())
+fn members(c: &Cluster, member: &str) -> usize {
+    c.view(member).map_or(0, |v| v.members.len())
 }
 
-fn a_view_that_is_lost_on_the_way_to_one_member_is_installed_there_soon() {
+fn lost_view_is_retransmitted_promptly() {
     let mut c = group(3, 40);
     lose_view(&mut c, Some(1));
     c.start("D");
@@ -57,55 +57,55 @@ fn a_view_that_is_lost_on_the_way_to_one_member_is_installed_there_soon() {
     assert!(c.run_until(SECOND * 2, |c| members(c, "C") == 4), "within a resend interval");
 }
 
-fn the_installer_of_a_view_waits_for_those_who_lack_it() {
+fn coordinator_waits_for_missing_view_acks() {
     let mut c = group(3, 41);
     lose_view(&mut c, None);
     c.start("D");
     assert!(c.run_until(SECOND * 10, |c| members(c, "B") == 4));
     c.run_for(MS * 500);
     assert_eq!(members(&c, "C"), 3);
-    assert_eq!(gauge(&c, "A", "GMS", "missing_acks"), 1, "it knows that C lacks it");
+    assert_eq!(gauge(&c, "A", "GMS", "missing_acks"), 1, "C's acknowledgement is missing");
     c.clear_rules();
     assert!(c.run_until(SECOND * 5, |c| members(c, "C") == 4));
     assert!(c.run_until(SECOND, |c| gauge(c, "A", "GMS", "missing_acks") == 0));
 }
 
-fn everybody_has(c: &Cluster, m: MessageId) -> bool {
-    ["B", "C"].iter().all(|who| delivered_at(c, who, m).is_some())
+fn all_delivered(c: &Cluster, m: MessageId) -> bool {
+    ["B", "C"].iter().all(|member| delivered_at(c, member, m).is_some())
 }
 
-/// A's last message is lost at both others, and so is the first announcement of it.
+/// Both receivers lose A's last message and its first announcement.
 fn a_lost_last_message_is_found_by_its_announcement() {
     let mut c = group(3, 42);
-    let last = last_number(&c) + 1;
+    let last = last_seqno(&c) + 1;
     lose(&mut c, "B", last, Some(1));
     lose(&mut c, "C", last, Some(1));
     lose_kind(&mut c, Some("B"), "HIGHEST_SEQNO", None, Some(1));
     lose_kind(&mut c, Some("C"), "HIGHEST_SEQNO", None, Some(1));
     let m = cast(&mut c, "A", 100);
     let limit = SECOND * 3 + ROUND_TRIP;
-    assert!(c.run_until(limit, |c| everybody_has(c, m)), "three xmit_intervals");
+    assert!(c.run_until(limit, |c| all_delivered(c, m)), "three xmit_intervals");
 }
 
-/// Without announcements only stability reports tell; two rounds of reports, by the rule of JGroups
-/// that what somebody had received a round ago is asked for.
+/// Without announcements, only stability reports reveal the loss. That takes two rounds: as in
+/// JGroups, a member requests the messages that another member had received one round earlier.
 fn a_lost_last_message_is_found_by_stability() {
     let mut c = group_of(3, 43, plan(false, SECOND * 5));
-    let last = last_number(&c) + 1;
+    let last = last_seqno(&c) + 1;
     lose(&mut c, "B", last, Some(1));
     lose(&mut c, "C", last, Some(1));
     let m = cast(&mut c, "A", 100);
     c.run_for(MS * 500);
-    assert!(!everybody_has(&c, m));
-    assert!(c.run_until(SECOND * 40, |c| everybody_has(c, m)));
+    assert!(!all_delivered(&c, m));
+    assert!(c.run_until(SECOND * 40, |c| all_delivered(c, m)));
 }
 
-/// Neither announcements nor stability, but A waits.
-fn a_lost_last_message_that_somebody_waits_for_is_repeated() {
+/// Announcements and stability are off, so only RSVP's retransmission repairs the loss.
+fn lost_last_sync_message_is_retransmitted() {
     for size in [100, 200_000] {
         let mut c = group_of(3, 44, plan(false, SECOND * 1000));
-        let number = last_number(&c) + 1;
-        // All fragments of the large one.
+        let number = last_seqno(&c) + 1;
+        // Drops all fragments of the large message.
         for n in number..number + if size > 1000 { 4 } else { 1 } {
             lose(&mut c, "B", n, Some(1));
             lose(&mut c, "C", n, Some(1));
@@ -117,9 +117,9 @@ fn a_lost_last_message_that_somebody_waits_for_is_repeated() {
     }
 }
 
-fn a_gap_in_front_of_an_awaited_message_is_asked_for_within_a_millisecond() {
+fn gap_before_a_sync_message_is_requested_promptly() {
     let mut c = group(3, 45);
-    let next = last_number(&c) + 1;
+    let next = last_seqno(&c) + 1;
     lose(&mut c, "C", next + 1, Some(1));
     lose(&mut c, "C", next + 2, Some(1));
     for _ in 0..3 {
@@ -127,21 +127,26 @@ fn a_gap_in_front_of_an_awaited_message_is_asked_for_within_a_millisecond() {
     }
     let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
     let took = complete(&mut c, m, SECOND);
-    // 0.6 ms is the longest round trip on this network, and each end takes its turn. A message that
-    // was only overtaken gets a millisecond to arrive.
+    // The longest round trip on this network is 0.6 ms, and each end needs a turn. A message that
+    // was only reordered gets one millisecond to arrive.
     assert!(took <= MS * 4, "{took:?}");
-    let sent = moment(&c, |w| matches!(w, EventKind::Sent(id) if *id == m)).expect("it was sent");
-    let asked = moment(
+    let sent =
+        moment(&c, |w| matches!(w, EventKind::Sent(id) if *id == m)).expect("the message was sent");
+    let requested = moment(
         &c,
         |w| matches!(w, EventKind::Trace(Trace::XmitRequested { range, .. }) if range.0 == next + 1),
     );
-    assert!(asked.expect("C asks").since(sent) <= MS * 2, "a millisecond, and a round trip");
+    assert!(
+        requested.expect("C requests the gap").since(sent) <= MS * 2,
+        "a millisecond, and a round trip"
+    );
 }
 
-/// A message is lost for 3 s; another one waits, in order or out of band.
+/// Drops a message for 3 s while later synchronous sends, regular or out of band, wait. Returns the
+/// durations at `OnReceive` and `OnContiguous`.
 fn lost_for_three_seconds(oob: bool) -> (Duration, Duration) {
     let mut c = group(2, 46);
-    let missing = last_number(&c) + 1;
+    let missing = last_seqno(&c) + 1;
     lose(&mut c, "B", missing, None);
     lose_kind(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
     cast(&mut c, "A", 100);
@@ -157,22 +162,22 @@ fn lost_for_three_seconds(oob: bool) -> (Duration, Duration) {
     (complete(&mut c, received, SECOND), late)
 }
 
-fn an_acknowledgement_waits_for_what_was_sent_before() {
+fn contiguous_ack_waits_for_earlier_messages() {
     let (received, contiguous) = lost_for_three_seconds(false);
     assert!(received <= ROUND_TRIP && contiguous >= SECOND * 3, "{received:?} {contiguous:?}");
 }
 
-/// JGroups returned after 8 ms with only the out-of-band message received (X4).
-fn out_of_band_messages_wait_as_well() {
+/// X4: JGroups returned after 8 ms, when only the out-of-band message had been received.
+fn contiguous_ack_of_oob_message_waits_for_earlier_ones() {
     let (received, contiguous) = lost_for_three_seconds(true);
     assert!(received <= ROUND_TRIP && contiguous >= SECOND * 3, "{received:?} {contiguous:?}");
 }
 
-fn who_crashes_when_its_send_returns_leaves_no_gap() {
+fn crash_after_a_contiguous_send_leaves_no_gap() {
     for seed in 0..crate::amount(10, 1_000, "seeds") {
         let mut c = group(4, 4700 + seed);
         c.set_links(Link { loss: 0.2, ..Link::lan() });
-        let next = last_number(&c) + 1;
+        let next = last_seqno(&c) + 1;
         lose(&mut c, "D", next + 1, Some(1));
         let mut all: Vec<MessageId> = (0..3).map(|_| cast(&mut c, "A", 100)).collect();
         let s = AckOptions { timeout: None, ..sync(SyncLevel::OnContiguous) };
@@ -194,7 +199,7 @@ fn unicast(to: &str, level: SyncLevel, timeout: Option<Duration>) -> Outgoing {
     Outgoing { sync: Some(s), ..Outgoing::new(Some(to), 100) }
 }
 
-/// The stacks with UNICAST3 and UNICAST4.
+/// Returns the stacks with UNICAST3 and UNICAST4.
 fn both() -> [StackPlan; 2] {
     [StackPlan::udp(), StackPlan::udp_new()]
 }
@@ -210,7 +215,7 @@ fn a_unicast_waits_for_its_receiver() {
         assert!(ended(&c, m).is_none());
         busy(&mut c, "B", false);
         complete(&mut c, m, SECOND);
-        let o = outcome(&c, m).expect("it has");
+        let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!(o.acknowledged.len(), 1);
     }
 }
@@ -221,31 +226,33 @@ fn a_unicast_whose_receiver_dies_ends_with_left() {
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, None));
         c.power_off("B");
         complete(&mut c, m, SECOND * 120);
-        let o = outcome(&c, m).expect("it has");
+        let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!((o.acknowledged.len(), o.left.len()), (0, 1));
     }
 }
 
-/// JGroups with UNICAST3 in the stack and all traffic dropped: `send` returned normally after 0 ms
-/// (X2).
-fn a_unicast_that_is_lost_is_no_success() {
+/// X2: with UNICAST3 in the stack and all traffic dropped, JGroups' `send` returned normally after
+/// 0 ms.
+fn lost_sync_unicast_times_out() {
     for plan in both() {
         let mut c = group_of(2, 50, plan);
         c.partition(&[&["A"], &["B"]]);
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, Some(SECOND * 5)));
         assert!(wait(&mut c, m, SECOND * 10) >= SECOND * 5);
-        assert_eq!(outcome(&c, m).expect("it has").missing.len(), 1);
+        assert_eq!(outcome(&c, m).expect("the wait has ended").missing.len(), 1);
     }
 }
 
-fn a_subset_waits_for_nobody_else() {
+fn subset_send_waits_only_for_the_subset() {
     let mut c = group(4, 51);
     c.freeze("C");
-    let id = |c: &Cluster, who: &str| c.history().id(c.life(who).expect("it runs"));
+    let id = |c: &Cluster, member: &str| {
+        c.history().id(c.incarnation(member).expect("the member is running"))
+    };
     let to = Some(vec![id(&c, "B"), id(&c, "D")]);
     let m = send(&mut c, "A", &waiting(AckOptions { to, ..sync(SyncLevel::OnDeliver) }));
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
     c.resume("C");
     c.run_for(SECOND * 5);
-    assert_eq!(delivered_at(&c, "C", m), None, "it was not sent to C");
+    assert_eq!(delivered_at(&c, "C", m), None, "C is not in the subset");
 }

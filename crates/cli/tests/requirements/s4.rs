@@ -10,14 +10,14 @@ use rgroups_sim::network::Link;
 
 crate::tests![
     a_wait_ends_with_all_acknowledged => "S4-1";
-    a_wait_ends_at_its_timeout_and_names_who_is_missing => "S4-1";
+    sync_send_times_out_and_lists_missing_members => "S4-1";
     a_wait_ends_when_the_channel_is_closed => "S4-1";
     a_wait_ends_when_the_last_missing_member_leaves => "S4-1";
-    at_return_everybody_has_everything_below => "S4-2";
+    sync_send_covers_all_earlier_messages => "S4-2";
     each_message_waits_for_its_own_level => "S4-3";
-    received_means_in_the_window_even_behind_a_busy_application => "S4-4";
-    received_means_in_the_window_even_behind_a_gap => "S4-4";
-    in_a_batch_the_first_message_is_acknowledged_before_the_second_is_handled => "S4-5";
+    on_receive_does_not_wait_for_a_busy_application => "S4-4";
+    on_receive_does_not_wait_for_a_gap => "S4-4";
+    messages_in_a_batch_are_acknowledged_individually => "S4-5";
     delivered_means_consumed_not_queued => "S4-5";
     a_callback_that_failed_is_reported_as_such => "S4-5";
     a_wait_without_timeout_outlasts_an_hour => "S4-9";
@@ -27,10 +27,10 @@ fn a_wait_ends_with_all_acknowledged() {
     let mut c = group(3, 1);
     let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
-    assert_eq!(outcome(&c, m).expect("it has ended").acknowledged.len(), 3);
+    assert_eq!(outcome(&c, m).expect("the wait has ended").acknowledged.len(), 3);
 }
 
-fn a_wait_ends_at_its_timeout_and_names_who_is_missing() {
+fn sync_send_times_out_and_lists_missing_members() {
     let mut c = group(3, 2);
     c.freeze("C");
     let m = send(
@@ -40,7 +40,7 @@ fn a_wait_ends_at_its_timeout_and_names_who_is_missing() {
     );
     let took = wait(&mut c, m, SECOND * 2);
     assert!(took >= SECOND && took <= SECOND + MS * 5, "{took:?}");
-    let o = outcome(&c, m).expect("it has ended");
+    let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.end, o.acknowledged.len(), o.missing.len()), (SyncEnd::TimedOut, 2, 1));
     assert_eq!(c.history().name_of(o.missing[0]), "C");
 }
@@ -52,7 +52,7 @@ fn a_wait_ends_when_the_channel_is_closed() {
     c.run_for(SECOND);
     c.leave("A");
     wait(&mut c, m, SECOND * 20);
-    let o = outcome(&c, m).expect("it has ended");
+    let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.end, o.missing.len()), (SyncEnd::Closed, 1));
 }
 
@@ -61,14 +61,14 @@ fn a_wait_ends_when_the_last_missing_member_leaves() {
     c.power_off("C");
     let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }));
     complete(&mut c, m, SECOND * 120);
-    let o = outcome(&c, m).expect("it has ended");
+    let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.acknowledged.len(), o.left.len()), (2, 1));
 }
 
-/// S4-2: messages 5, 6, 7 and then 8, which waits. What holds when the wait ends is read from the
-/// history: whatever is delivered (or consumed) later does not count. JGroups returned at once with
-/// 8 alone delivered when 8 was out of band (X4).
-fn at_return_everybody_has_everything_below() {
+/// S4-2: sends three messages and then a synchronous one. The check uses the history at the end of
+/// the wait, so later deliveries and consumption do not count. In X4, JGroups returned immediately
+/// with only the last, out-of-band message delivered.
+fn sync_send_covers_all_earlier_messages() {
     for seed in 0..crate::amount(50, 1_000, "seeds") {
         let mut c = group(4, seed);
         c.set_links(Link { loss: 0.2, ..Link::lan() });
@@ -80,21 +80,21 @@ fn at_return_everybody_has_everything_below() {
         let before: Vec<MessageId> =
             (0..3).map(|_| send(&mut c, "A", &Outgoing::new(unicast, 3000))).collect();
         let oob = seed % 2 == 0;
-        // Now and then one that FRAG2 cuts.
+        // Some seeds use a message that FRAG2 fragments.
         let size = if seed % 7 == 0 { 150_000 } else { 100 };
         let s = AckOptions { timeout: None, ..sync(level) };
         let how = Outgoing { oob, sync: Some(s), ..Outgoing::new(unicast, size) };
         let last = send(&mut c, "A", &how);
         complete(&mut c, last, SECOND * 60);
-        let end = ended(&c, last).expect("it has").0;
+        let end = ended(&c, last).expect("the wait has ended").0;
         for m in before.into_iter().chain([last]) {
             let receivers: &[&str] = if unicast.is_some() { &["C"] } else { &["B", "C", "D"] };
-            for who in receivers {
+            for member in receivers {
                 let at = match level {
-                    SyncLevel::OnDeliver => taken_at(&c, who, m),
-                    _ => delivered_at(&c, who, m),
+                    SyncLevel::OnDeliver => taken_at(&c, member, m),
+                    _ => delivered_at(&c, member, m),
                 };
-                assert!(at.is_some_and(|at| at < end), "seed {seed}: {who} lacks {m:?}");
+                assert!(at.is_some_and(|at| at < end), "seed {seed}: {member} lacks {m:?}");
             }
         }
     }
@@ -112,9 +112,9 @@ fn each_message_waits_for_its_own_level() {
     assert!(complete(&mut c, late, SECOND) >= SECOND * 2);
 }
 
-/// The callback of an earlier message takes 5 s; JGroups acknowledges what waits behind it only
-/// then.
-fn received_means_in_the_window_even_behind_a_busy_application() {
+/// If the callback of an earlier message takes 5 s, JGroups acknowledges the next message only
+/// after that callback.
+fn on_receive_does_not_wait_for_a_busy_application() {
     let mut c = group(2, 6);
     busy(&mut c, "B", true);
     cast(&mut c, "A", 100);
@@ -123,10 +123,10 @@ fn received_means_in_the_window_even_behind_a_busy_application() {
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
 }
 
-fn received_means_in_the_window_even_behind_a_gap() {
+fn on_receive_does_not_wait_for_a_gap() {
     for size in [100, 200_000] {
         let mut c = group(2, 7);
-        let missing = last_number(&c) + 1;
+        let missing = last_seqno(&c) + 1;
         lose(&mut c, "B", missing, None);
         lose_kind(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
         let first = cast(&mut c, "A", 100);
@@ -134,7 +134,7 @@ fn received_means_in_the_window_even_behind_a_gap() {
         let received = send(&mut c, "A", &how(SyncLevel::OnReceive));
         let contiguous = send(&mut c, "A", &how(SyncLevel::OnContiguous));
         assert!(complete(&mut c, received, SECOND) <= ROUND_TRIP, "{size} bytes");
-        assert_eq!(delivered_at(&c, "B", received), None, "it waits behind the gap");
+        assert_eq!(delivered_at(&c, "B", received), None, "the gap delays delivery");
         c.run_for(SECOND * 3);
         assert!(outcome(&c, contiguous).is_none());
         c.clear_rules();
@@ -143,16 +143,16 @@ fn received_means_in_the_window_even_behind_a_gap() {
     }
 }
 
-/// A batch of 100 messages of which the first waits, and a consumer that takes 10 ms for each:
-/// JGroups acknowledges after all of them.
-fn in_a_batch_the_first_message_is_acknowledged_before_the_second_is_handled() {
+/// A batch has 100 messages, of which the first is synchronous, and the consumer needs 10 ms for
+/// each. JGroups acknowledges only after the whole batch.
+fn messages_in_a_batch_are_acknowledged_individually() {
     let mut c = group(2, 8);
-    c.appetite("B", rgroups_sim::cluster::Appetite::Rate(10_000));
+    c.consumption("B", rgroups_sim::cluster::Consumption::Rate(10_000));
     let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
     let rest: Vec<MessageId> = (0..99).map(|_| cast(&mut c, "A", 100)).collect();
     let took = complete(&mut c, m, SECOND);
     assert!(took <= MS * 10 + ROUND_TRIP, "{took:?}");
-    let end = ended(&c, m).expect("it has").0;
+    let end = ended(&c, m).expect("the wait has ended").0;
     assert!(taken_at(&c, "B", m).is_some_and(|at| at < end));
     c.run_for(SECOND * 3);
     assert!(taken_at(&c, "B", rest[0]).is_some_and(|at| at > end));
@@ -163,39 +163,39 @@ fn delivered_means_consumed_not_queued() {
     busy(&mut c, "B", true);
     let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
     c.run_for(SECOND * 3);
-    assert!(delivered_at(&c, "B", m).is_some(), "it is in the application's queue");
+    assert!(delivered_at(&c, "B", m).is_some(), "the message is in the event queue");
     assert!(outcome(&c, m).is_none());
     busy(&mut c, "B", false);
     complete(&mut c, m, SECOND);
 }
 
-/// JGroups acknowledges what its callback threw at like anything else.
+/// JGroups acknowledges a message normally even if its callback threw an exception.
 fn a_callback_that_failed_is_reported_as_such() {
     let mut c = group(3, 11);
     c.failing("C", true);
     for level in [SyncLevel::OnDeliver, SyncLevel::OnContiguous] {
         let m = send(&mut c, "A", &waiting(sync(level)));
         complete(&mut c, m, SECOND);
-        let o = outcome(&c, m).expect("it has");
+        let o = outcome(&c, m).expect("the wait has ended");
         let failed: Vec<String> = o.failed.iter().map(|m| c.history().name_of(*m)).collect();
         match level {
             SyncLevel::OnDeliver => {
                 assert_eq!((failed, o.acknowledged.len()), (vec!["C".into()], 2))
             }
-            _ => assert_eq!((failed, o.acknowledged.len()), (vec![], 3), "nobody asked"),
+            _ => assert_eq!((failed, o.acknowledged.len()), (vec![], 3), "not OnDeliver"),
         }
     }
     c.failing("C", false);
-    // The first of these covers the second failure, which has not been reported yet.
+    // The first of these sends covers the second failure, which has not been reported yet.
     for (failed, acknowledged) in [(1, 2), (0, 3)] {
         let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);
-        let o = outcome(&c, m).expect("it has");
+        let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!((o.failed.len(), o.acknowledged.len()), (failed, acknowledged));
     }
 }
 
-/// JGroups, told to wait for ever with all traffic dropped, returned normally after 1.85 s (X1).
+/// X1: without a timeout and with all traffic dropped, JGroups returned normally after 1.85 s.
 fn a_wait_without_timeout_outlasts_an_hour() {
     let mut c = group_of(2, 10, without_failure_detection());
     c.freeze("B");

@@ -1,4 +1,4 @@
-//! Requirements that a scenario of the simulator shows.
+//! Requirements that simulator scenarios verify.
 
 use rgroups_sim::script;
 use std::path::PathBuf;
@@ -11,9 +11,10 @@ fn the_tail_of_a_dead_sender() {
     holds("s0_21_the_tail_of_a_dead_sender");
 }
 
-/// The scenario of this name happens as it is written.
+/// Runs the named scenario and asserts that it passes.
 fn holds(name: &str) {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../sim/tests/scenarios");
-    let ran = script::run_file(&folder.join(format!("{name}.txt")), false).expect("it can be read");
+    let ran =
+        script::run_file(&folder.join(format!("{name}.txt")), false).expect("a readable scenario");
     assert!(ran.failures.is_empty(), "{:?}", ran.failures);
 }

@@ -1,117 +1,90 @@
-//! The table of a run.
+//! Generates `docs/reference/requirements.md`, and prints the report of a full-size run.
 
 use crate::catalogue::{EXPERIMENTS, Experiment, REQUIREMENTS};
+use libtest_mimic::Failed;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How a test ended.
+/// The result of a test.
 pub(crate) struct Outcome {
     pub(crate) name: &'static str,
-    pub(crate) held: bool,
+    pub(crate) passed: bool,
     pub(crate) took: Duration,
-    /// How much it did, if it does more in a whole run.
+    /// The amounts that the test used, if they depend on the size of the run.
     pub(crate) amounts: Vec<String>,
 }
 
 const HEAD: &str = "\
-# Requirements and what shows them
+# Requirements
 
-Written by a run of `RGROUPS_WRITE_TABLE=1 cargo test -p rgroups-cli --test requirements`; do not edit.
-A test is a function of that name in `crates/cli/tests/requirements/`.
-Tests that need many seeds or large amounts do less here than the requirement says; what a run in full
-size found is in [requirements-whole.md](requirements-whole.md).
+This page lists each requirement with the tests that verify it. The groups are S0 (flow control),
+S1 (per-sender flush), S2 (digests) and S4 (synchronous messages). Each test is a function in
+`crates/cli/tests/requirements/`.
 
-| id | what it asks | test | result |
-|---|---|---|---|
+Tests that need many seeds or large amounts of data run at a reduced size by default. To run them
+at full size:
+
+```sh
+RGROUPS_REQUIREMENTS=whole cargo test --profile swarm -p rgroups-cli --features full --test requirements
+```
+
+This page is generated; do not edit it. To update it:
+
+```sh
+RGROUPS_REWRITE=1 cargo test -p rgroups-cli --features full --test requirements page_is_up_to_date
+```
+
+| id | requirement | tests |
+|---|---|---|
 ";
 
 const EXPERIMENTS_HEAD: &str = "
 ## Experiments
 
-What JGroups 5.5.6 did was recorded once, with all members in one process.
+The behaviour of JGroups 5.5.6 was recorded once, with all members in one process. The listed tests
+assert the behaviour of rgroups.
 
-| id | scenario | JGroups 5.5.6 | here | test | result |
-|---|---|---|---|---|---|
+| id | scenario | JGroups 5.5.6 | rgroups | tests |
+|---|---|---|---|---|
 ";
 
-/// The table: a row for each requirement.
-pub(crate) fn render(tests: &[(&'static str, &'static [&'static str])], ran: &[Outcome]) -> String {
+/// Renders the page from the catalogue and the list of tests. The text does not depend on results.
+pub(crate) fn render(tests: &[(&'static str, &'static [&'static str])]) -> String {
+    let cell =
+        |names: &[&str]| names.iter().map(|n| format!("`{n}`")).collect::<Vec<_>>().join("<br>");
     let mut text = HEAD.to_owned();
-    let result = |name: &str| match ran.iter().find(|o| o.name == name) {
-        Some(o) if o.held => "holds",
-        Some(_) => "BROKEN",
-        None => "not run",
-    };
-    for (id, asks) in REQUIREMENTS {
+    for (id, description) in REQUIREMENTS {
         let of_id = tests.iter().filter(|(_, ids)| ids.contains(id));
         let names: Vec<&str> = of_id.map(|(name, _)| *name).collect();
-        let shown = names.iter().map(|n| format!("`{n}`")).collect::<Vec<_>>().join("<br>");
-        let results = names.iter().map(|n| result(n)).collect::<Vec<_>>().join("<br>");
-        let (shown, results) =
-            if names.is_empty() { ("none".into(), "NO TEST".into()) } else { (shown, results) };
-        let _ = writeln!(text, "| {id} | {asks} | {shown} | {results} |");
+        let _ = writeln!(text, "| {id} | {description} | {} |", cell(&names));
     }
     text += EXPERIMENTS_HEAD;
-    for e in EXPERIMENTS {
-        let shown = e.tests.iter().map(|n| format!("`{n}`")).collect::<Vec<_>>().join("<br>");
-        let results = e.tests.iter().map(|n| result(n)).collect::<Vec<_>>().join("<br>");
-        let Experiment { id, scenario, jgroups, here, .. } = e;
-        let _ = writeln!(text, "| {id} | {scenario} | {jgroups} | {here} | {shown} | {results} |");
+    for Experiment { id, scenario, jgroups, rgroups, tests } in EXPERIMENTS {
+        let _ = writeln!(text, "| {id} | {scenario} | {jgroups} | {rgroups} | {} |", cell(tests));
     }
-    let took: Duration = ran.iter().map(|o| o.took).sum();
-    let held = ran.iter().filter(|o| o.held).count();
-    let ids = REQUIREMENTS.len();
-    let uncovered =
-        REQUIREMENTS.iter().filter(|(id, _)| !tests.iter().any(|(_, i)| i.contains(id)));
-    let uncovered = uncovered.count();
-    let _ = writeln!(
-        text,
-        "\n{ids} requirements, {uncovered} without a test; {} tests, {held} hold.",
-        ran.len()
-    );
-    println!("{text}\ntime of all tests together: {:.1} s", took.as_secs_f64());
     text
 }
 
-const WHOLE_HEAD: &str = "\
-# Requirements in full size
-
-Written by a run of
-
-```text
-RGROUPS_REQUIREMENTS=whole RGROUPS_WRITE_TABLE=1 cargo test --profile swarm -p rgroups-cli --test requirements
-```
-
-These tests did as much as their requirement says; all other tests of [requirements.md](requirements.md)
-ran with them.
-
-| test | amount | seconds | result |
-|---|---|---|---|
-";
-
-/// What a run in full size did, and how long it took.
-pub(crate) fn render_whole(ran: &[Outcome]) -> String {
-    let mut text = WHOLE_HEAD.to_owned();
+/// Prints the amounts and run times of the tests whose size varies.
+pub(crate) fn print_amounts(ran: &[Outcome]) {
+    println!("| test | amount | seconds | result |\n|---|---|---|---|");
     let mut sized: Vec<&Outcome> = ran.iter().filter(|o| !o.amounts.is_empty()).collect();
     sized.sort_by_key(|o| o.name);
     for o in sized {
-        // A test that goes through several forms of the same names its amount each time.
+        // A test that loops over several variants records the same amount for each.
         let mut amounts = o.amounts.clone();
         amounts.dedup();
         let (name, amounts, seconds) = (o.name, amounts.join(", "), o.took.as_secs_f64());
-        let result = if o.held { "holds" } else { "BROKEN" };
-        let _ = writeln!(text, "| `{name}` | {amounts} | {seconds:.0} | {result} |");
+        let result = if o.passed { "passed" } else { "FAILED" };
+        println!("| `{name}` | {amounts} | {seconds:.0} | {result} |");
     }
-    let (all, held) = (ran.len(), ran.iter().filter(|o| o.held).count());
-    let took: Duration = ran.iter().map(|o| o.took).sum();
-    let seconds = took.as_secs_f64();
-    let _ = writeln!(text, "\n{all} tests, {held} hold; all together {seconds:.0} s of one core.");
-    println!("{text}");
-    text
+    let (all, passed) = (ran.len(), ran.iter().filter(|o| o.passed).count());
+    let seconds = ran.iter().map(|o| o.took).sum::<Duration>().as_secs_f64();
+    println!("\n{passed} of {all} tests passed; their run times add up to {seconds:.0} s.");
 }
 
-/// A number with commas.
+/// Formats a number with thousands separators.
 pub(crate) fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let groups: Vec<&str> = digits
@@ -123,11 +96,16 @@ pub(crate) fn grouped(n: u64) -> String {
     groups.join(",")
 }
 
-/// Writes the table where the documentation is, if asked to.
-pub(crate) fn tell(page: &str, text: &str) {
-    if std::env::var_os("RGROUPS_WRITE_TABLE").is_none() {
-        return;
+/// Fails if the page on disk differs from `text`. With `RGROUPS_REWRITE` set, writes the page
+/// first.
+pub(crate) fn check_page(text: &str) -> Result<(), Failed> {
+    const PAGE: &str = "docs/reference/requirements.md";
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
+    if std::env::var_os("RGROUPS_REWRITE").is_some() {
+        std::fs::write(&path, text)?;
     }
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
-    std::fs::write(&path, text).expect("docs/ can be written to");
+    if std::fs::read_to_string(&path)? != text {
+        return Err(format!("{PAGE} is stale; regenerate it with RGROUPS_REWRITE=1").into());
+    }
+    Ok(())
 }

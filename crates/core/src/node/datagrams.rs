@@ -1,4 +1,4 @@
-//! The edge of UDP and of the in-process hub: a packet is a datagram.
+//! The edge for UDP and the in-process hub, which sends each packet as one datagram.
 
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
@@ -10,10 +10,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// The largest payload of a UDP datagram over IPv4.
+/// The largest payload of a UDP datagram over IPv4, in bytes.
 pub(super) const MAX_DATAGRAM: usize = 65_507;
 
-/// Packets to datagrams and back.
+/// Converts between packets and datagrams.
 #[derive(Debug)]
 pub(super) struct Datagrams {
     own: SocketAddr,
@@ -22,12 +22,13 @@ pub(super) struct Datagrams {
 }
 
 impl Datagrams {
-    /// `own`: the address that our datagrams come from. `max`: the largest datagram in bytes.
+    /// `own` is the source address of this member's datagrams, and `max` the maximum datagram size
+    /// in bytes.
     pub(super) fn new(own: SocketAddr, max: usize, wire: Context) -> Self {
         Self { own, max, buffer: FrameBuffer::new(wire) }
     }
 
-    /// Sends a frame. One that is larger than a datagram can be is a bug of ours: it is dropped,
+    /// Sends a packet. An oversized packet indicates a bug in the layers above; it is dropped,
     /// counted and traced.
     pub(super) fn send(&mut self, now: Time, packet: Packet<'_>, out: &mut Out) {
         let bytes = self.buffer.datagram(packet);
@@ -44,21 +45,21 @@ impl Datagrams {
         }
     }
 
-    /// What a datagram means; nothing if it is our own, come back from the network.
+    /// Decodes a datagram. Returns `None` if this member sent it and the network looped it back.
     pub(super) fn receive(&self, from: SocketAddr, bytes: Bytes) -> Option<NetEvent> {
         (without_scope(from) != without_scope(self.own))
             .then(|| decode(self.buffer.wire, bytes, Some(from)))
     }
 }
 
-/// A request for MPING's group (WIRE §5.7).
+/// Encodes a request for the discovery address (JGroups `MPING`).
 pub(super) fn encode_discovery(request: &Message) -> Bytes {
     let mut bytes = Vec::new();
     mping::encode(request, &mut bytes);
     bytes.into()
 }
 
-/// A request from MPING's group, or the fact that the bytes are none.
+/// Decodes an MPING request, or returns [`NetEvent::Undecodable`].
 pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
     match mping::decode(bytes) {
         Ok(request) => NetEvent::Discovery(request),
@@ -66,7 +67,7 @@ pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
     }
 }
 
-/// A packet, or the fact that the bytes are none.
+/// Decodes a packet, or returns [`NetEvent::Undecodable`].
 pub(super) fn decode(wire: Context, bytes: Bytes, from: Option<SocketAddr>) -> NetEvent {
     if let Some((start, payloads)) = RunStart::decode(wire, &bytes) {
         return NetEvent::Run { start, payloads, from };

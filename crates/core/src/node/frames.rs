@@ -1,11 +1,11 @@
-//! From a frame of messages to bytes, in a buffer that is used again.
+//! Encodes outgoing packets into a reusable buffer.
 
 use crate::stack::net::{OutFrame, OutRun, Route};
 use crate::wire::tcp::encode_frame_length;
 use crate::wire::{Address, Context, FrameWriter};
 use bytes::{Bytes, BytesMut};
 
-/// What a packet is made of.
+/// The contents of an outgoing packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Packet<'a> {
     Frame(&'a OutFrame),
@@ -20,7 +20,7 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// At most so many bytes, generously.
+    /// Returns a generous estimate of the encoded size, in bytes.
     fn estimate(self) -> usize {
         let payloads: usize = match self {
             Packet::Frame(f) => f.messages.iter().map(|m| PER_MESSAGE + payload_of(m)).sum(),
@@ -37,19 +37,19 @@ fn payload_of(m: &crate::Message) -> usize {
     m.body.as_bytes().map_or(0, Bytes::len)
 }
 
-/// Encodes packets. Each is a slice of a large chunk; a chunk is used again, without allocation,
-/// once nobody holds a packet of it.
+/// Encodes packets as slices of a large chunk. A chunk is reused without allocation once all its
+/// packets have been dropped.
 #[derive(Debug, Default)]
 pub(super) struct FrameBuffer {
     chunk: BytesMut,
     pub(super) wire: Context,
 }
 
-/// How large a chunk is.
+/// The size of a chunk, in bytes.
 const CHUNK: usize = 256 << 10;
-/// Room for the addresses, flags and headers of a message, generously.
+/// A generous allowance for the addresses, flags and headers of a message, in bytes.
 const PER_MESSAGE: usize = 256;
-/// Bytes of the length in front of a packet on a stream.
+/// The size of the length prefix of a packet on a stream, in bytes.
 const LENGTH: usize = 4;
 
 impl FrameBuffer {
@@ -57,16 +57,16 @@ impl FrameBuffer {
         Self { chunk: BytesMut::new(), wire }
     }
 
-    /// The packet of a datagram.
+    /// Encodes a packet for a datagram.
     pub(super) fn datagram(&mut self, packet: Packet<'_>) -> Bytes {
-        self.make_room(packet);
+        self.reserve_for(packet);
         self.encode(packet);
         self.chunk.split().freeze()
     }
 
-    /// The packet for a stream, its length in front.
+    /// Encodes a packet for a stream, with a length prefix.
     pub(super) fn streamed(&mut self, packet: Packet<'_>) -> Bytes {
-        self.make_room(packet);
+        self.reserve_for(packet);
         encode_frame_length(0, &mut self.chunk);
         self.encode(packet);
         let length = (self.chunk.len() - LENGTH) as u32;
@@ -74,7 +74,7 @@ impl FrameBuffer {
         self.chunk.split().freeze()
     }
 
-    fn make_room(&mut self, packet: Packet<'_>) {
+    fn reserve_for(&mut self, packet: Packet<'_>) {
         let estimate = packet.estimate();
         if self.chunk.capacity() < estimate {
             self.chunk.reserve(estimate.max(CHUNK));
@@ -84,7 +84,7 @@ impl FrameBuffer {
     fn encode(&mut self, packet: Packet<'_>) {
         let frame = match packet {
             Packet::Frame(frame) => frame,
-            Packet::Run(row) => return row.start.encode(self.wire, &row.payloads, &mut self.chunk),
+            Packet::Run(run) => return run.start.encode(self.wire, &run.payloads, &mut self.chunk),
         };
         let src = Address::Uuid(frame.src);
         let mut writer = FrameWriter::new(frame.dest.as_ref(), &src, &frame.cluster);

@@ -1,4 +1,4 @@
-//! A node made from a plan.
+//! Builds a node from a [`StackPlan`].
 
 use super::{LinkConfig, Node, NodeEnv, TransportKind};
 use crate::plan::{PlanProblem, StackPlan};
@@ -6,11 +6,15 @@ use crate::protocols::transport::{TcpConfig, TransportConfig};
 use alloc::vec::Vec;
 
 impl Node {
-    /// A node with the protocols of `plan` and the entry layer on top.
+    /// Creates a node with the layers of [`StackPlan::build`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of an invalid plan.
     pub fn new(plan: &StackPlan, env: NodeEnv) -> Result<Node, Vec<PlanProblem>> {
         let layers = plan.build()?;
         let transport = plan.transport();
-        // A transport of the user's own is one of datagrams, as far as the edge is concerned.
+        // The edge treats a custom transport as a datagram transport.
         let kind = transport.as_ref().map_or(TransportKind::Udp, TransportConfig::kind);
         let links = match &transport {
             Some(TransportConfig::Tcp(c)) => LinkConfig::from(c),

@@ -1,4 +1,4 @@
-//! One stream connection: its phase, its decoder, and what is on its way on it.
+//! One TCP connection: its phase, its decoder and its unwritten data.
 
 use super::out::Out;
 use crate::stack::net::ConnId;
@@ -9,29 +9,30 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// Limits and waits of the connections of one listening socket.
+/// The limits and timeouts for the connections of one listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkConfig {
-    /// Bytes on their way to one peer, above which further frames for it are dropped; frames of up
-    /// to [`LinkConfig::SMALL`] bytes pass up to twice as much, so that protocols can still talk
-    /// while data is stuck. Default 32 MiB.
+    /// The maximum number of unwritten bytes per peer. Further frames are dropped. Frames of up to
+    /// [`LinkConfig::SMALL`] bytes may use twice this limit, so that control traffic is still
+    /// queued while data is stuck. Default 32 MiB.
     pub max_send_queue: usize,
-    /// Larger frames from a peer are an error that closes its connection. Default 64 MiB. Memory
-    /// is used for what arrives, never for a length that was merely announced.
+    /// The maximum size of a received frame, in bytes. A larger frame closes the connection. Memory
+    /// is allocated for received data, never for an announced length. Default 64 MiB.
     pub max_frame: usize,
-    /// How long a peer that connected may take to say who it is (JGroups:
-    /// `peer_addr_read_timeout`). Default 1 s.
+    /// The timeout for the handshake of an incoming connection (JGroups `peer_addr_read_timeout`).
+    /// Default 1 s.
     pub handshake_timeout: Duration,
-    /// How long a connection may take to be made (JGroups: `sock_conn_timeout`). Default 2 s.
+    /// The timeout for establishing a connection (JGroups `sock_conn_timeout`). Default 2 s.
     pub connect_timeout: Duration,
-    /// Connections that were not used for this long are closed, announced; zero: never (JGroups:
-    /// `conn_expire_time`). Default never. Those of FD_SOCK2 stay: their purpose is to be there.
+    /// The idle time after which a transport connection is closed gracefully (JGroups
+    /// `conn_expire_time`). Zero, the default, disables it. It does not apply to FD_SOCK2, whose
+    /// connections are idle by design.
     pub idle_timeout: Duration,
-    /// How many peers that did not yet say who they are may be connected. Default 1024; at the
-    /// limit newcomers are closed at once.
+    /// The maximum number of incoming connections with an incomplete handshake. Further ones are
+    /// closed immediately. Default 1024.
     pub max_unidentified: usize,
-    /// How many peers may be connected or remembered. Default 4096; at the limit newcomers are
-    /// closed and nothing is sent to strangers.
+    /// The maximum number of peers that are connected or in backoff. At the limit, connections from
+    /// new peers are closed and frames to new peers are dropped. Default 4096.
     pub max_peers: usize,
     /// The wire format of handshakes and packets.
     pub wire: crate::wire::Context,
@@ -53,51 +54,51 @@ impl Default for LinkConfig {
 }
 
 impl LinkConfig {
-    /// What counts as a small frame.
+    /// The maximum size of a small frame, in bytes; see [`LinkConfig::max_send_queue`].
     pub const SMALL: usize = 2048;
-    /// Frames that are sent again if the connection turns out to be the wrong one of two, and
-    /// frames that wait for a connection to be made, are bounded by this many bytes.
+    /// The limit, in bytes, on frames that are retained in case the peer rejects the connection,
+    /// and on frames that wait for a connection.
     pub(super) const KEPT: usize = 4 << 20;
-    /// As long as an own connection is young, the peer may still reject it.
+    /// The time for which an outgoing connection is young, so that the peer may still reject it.
     pub(super) const YOUNG: Duration = Duration::from_secs(2);
-    /// How long a second connection of a peer is watched before it replaces ours.
+    /// The time for which a rival is watched before it replaces the outgoing connection.
     pub(super) const RIVALRY: Duration = Duration::from_millis(500);
-    /// How long the peer's own connection is waited for after it rejected ours.
+    /// The time to wait for the peer's connection after it has rejected the outgoing one.
     pub(super) const EXPECTING: Duration = Duration::from_millis(250);
-    /// The first wait after a failed attempt, doubled by each further one.
+    /// The backoff after the first failed attempt. Each further failure doubles it.
     pub(super) const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-    /// The longest such wait.
+    /// The maximum backoff.
     pub(super) const LAST_BACKOFF: Duration = Duration::from_secs(1);
 }
 
-/// What happened to the connection with a peer. The peer is named by the address it listens at.
+/// An event on the connection to a peer. A peer is identified by its listening address.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LinkEvent {
     /// A frame arrived.
     Frame { peer: SocketAddr, bytes: Bytes },
-    /// Bytes arrived that are no stream of frames; the connection is closed.
+    /// The handshake or framing was invalid, and the connection is closed.
     Garbage { from: Option<SocketAddr>, error: crate::wire::DecodeError },
-    /// There is a connection to send on: made by us, or by the peer.
+    /// An outgoing or accepted connection is ready for sending.
     Up { peer: SocketAddr, accepted: bool },
-    /// There is none any more, or none could be made.
+    /// The connection has ended, or could not be established.
     Down { peer: SocketAddr, why: Down },
 }
 
-/// Why there is no connection.
+/// The reason why there is no connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Down {
-    /// Nobody listens there.
+    /// The peer's host refused the connection.
     Refused,
-    /// No answer in time, or no route.
+    /// The attempt timed out, or the host is unreachable.
     Unreachable,
-    /// The peer announced that it closes.
+    /// The peer announced the close.
     Graceful,
-    /// It ended without announcement, or with garbage.
+    /// The connection ended without an announcement, or carried invalid data.
     Lost,
 }
 
 impl Down {
-    /// As a fact says it.
+    /// Returns the text used in trace events.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Down::Refused => "refused",
@@ -108,24 +109,24 @@ impl Down {
     }
 }
 
-/// Who made a connection.
+/// The side that opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// We did.
-    Ours,
-    /// The peer did; the number grows with every connection that arrives.
-    Theirs(u64),
+    /// This member opened it.
+    Outgoing,
+    /// The peer opened it. The number increases with every accepted connection.
+    Incoming(u64),
 }
 
-/// How far a connection is.
+/// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Of ours: it is being made.
+    /// An outgoing connection that is being opened.
     Connecting,
-    /// Of ours: it stands, but the peer may not have seen the handshake yet, and may reject it in
-    /// favour of one of its own.
+    /// An outgoing connection that is open. The peer may not have read the handshake yet, and may
+    /// still reject it in favour of its own connection.
     Young,
-    /// The peer has accepted it, or has made it.
+    /// The peer has accepted the connection, or opened it.
     Established,
 }
 
@@ -135,34 +136,34 @@ pub(super) struct Link {
     pub(super) conn: ConnId,
     pub(super) origin: Origin,
     pub(super) phase: Phase,
-    /// When it was opened or accepted.
+    /// The time at which it was opened or accepted.
     pub(super) since: Time,
-    /// When something was last written or received.
+    /// The time of the last write or read.
     pub(super) used: Time,
     pub(super) decoder: StreamDecoder,
     /// Bytes handed to the driver and not yet written.
     pub(super) in_flight: usize,
-    /// Frames to send again on the peer's connection, should the peer reject this one.
+    /// Frames to retransmit on the peer's connection if the peer rejects this one.
     pub(super) kept: Kept,
 }
 
 impl Link {
-    /// A connection that the peer has made, identified by its handshake.
+    /// Creates an incoming connection whose handshake is complete.
     pub(super) fn accepted(conn: ConnId, order: u64, decoder: StreamDecoder, since: Time) -> Self {
-        let (origin, phase) = (Origin::Theirs(order), Phase::Established);
+        let (origin, phase) = (Origin::Incoming(order), Phase::Established);
         let (used, in_flight, kept) = (since, 0, Kept::default());
         Self { conn, origin, phase, since, used, decoder, in_flight, kept }
     }
 
-    /// A connection that we are making.
+    /// Creates an outgoing connection that is being opened.
     pub(super) fn connecting(conn: ConnId, max_frame: usize, since: Time) -> Self {
-        let (origin, phase) = (Origin::Ours, Phase::Connecting);
+        let (origin, phase) = (Origin::Outgoing, Phase::Connecting);
         let decoder = StreamDecoder::connector(max_frame);
         let (used, in_flight, kept) = (since, 0, Kept::default());
         Self { conn, origin, phase, since, used, decoder, in_flight, kept }
     }
 
-    /// Hands a frame to the driver, if there is room.
+    /// Passes a frame to the driver, or drops it if the send queue is full.
     pub(super) fn write(
         &mut self,
         now: Time,
@@ -171,20 +172,20 @@ impl Link {
         config: &LinkConfig,
         out: &mut Out,
     ) {
-        if !self.has_room(frame.len(), config) {
+        if !self.has_capacity(frame.len(), config) {
             return out.unsent(now, Some(to), DropReason::OverLimit);
         }
         self.used = now;
         self.in_flight += frame.len();
         if self.phase != Phase::Established {
-            // Full or not: what is beyond is for the reliable protocols to repair.
+            // If the buffer is full, the reliable protocols recover the frame.
             let _kept = self.kept.push(frame.clone());
         }
         out.write(self.conn, frame);
     }
 
-    /// Whether a frame of `len` bytes may be handed to the driver.
-    fn has_room(&self, len: usize, config: &LinkConfig) -> bool {
+    /// Returns whether the send queue can take a frame of `len` bytes.
+    fn has_capacity(&self, len: usize, config: &LinkConfig) -> bool {
         let limit = match self.phase {
             Phase::Connecting => LinkConfig::KEPT.min(config.max_send_queue),
             Phase::Young | Phase::Established => config.max_send_queue,
@@ -194,8 +195,8 @@ impl Link {
     }
 }
 
-/// Frames that may have to be sent again, up to [`LinkConfig::KEPT`] bytes; what is beyond is for
-/// the reliable protocols to repair.
+/// Frames that may have to be retransmitted, up to [`LinkConfig::KEPT`] bytes. The reliable
+/// protocols recover any frames beyond that.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     frames: VecDeque<Bytes>,
@@ -203,17 +204,17 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Adds a frame; says whether there was room.
+    /// Adds a frame. Returns `false` if it does not fit.
     pub(super) fn push(&mut self, frame: Bytes) -> bool {
-        let room = self.bytes + frame.len() <= LinkConfig::KEPT;
-        if room {
+        let fits = self.bytes + frame.len() <= LinkConfig::KEPT;
+        if fits {
             self.bytes += frame.len();
             self.frames.push_back(frame);
         }
-        room
+        fits
     }
 
-    /// The frames, in order.
+    /// Returns the frames in order.
     pub(super) fn into_frames(self) -> impl Iterator<Item = Bytes> {
         self.frames.into_iter()
     }

@@ -1,14 +1,17 @@
-//! The connections of one listening socket, one per peer (WIRE §5.3).
+//! The TCP connections of one listener, one per peer (JGroups `BaseServer`).
 //!
-//! A peer is known by the address it listens at, which it says in the handshake. Connections are
-//! made when something is to be sent. When both sides connect at the same time, the connection made
-//! by the higher address survives, and what was written to the other one is sent again on it.
+//! A peer is identified by its listening address, which it sends in the handshake. Connections are
+//! opened on demand. If both sides connect at the same time, the connection opened by the higher
+//! address survives, and the frames written to the other one are retransmitted on it.
 //!
-//! That rule alone would let a dead connection to an old process keep out its successor at the same
-//! address. So a connection of ours that is no longer young does not simply win: a peer that
-//! connects although it should have one has probably lost it, and its new connection is watched as
-//! a *rival*. If the peer does not close it within a moment, it replaces ours. Garbage, silence and
-//! a stuck peer cost that one connection, or a bounded queue, and nothing else.
+//! With that rule alone, a dead connection to an old process could lock out its successor at the
+//! same address. An outgoing connection that is no longer young therefore does not win
+//! automatically. A peer that connects despite an existing connection has probably lost it, so the
+//! new connection is watched as a *rival*. Unless the peer closes it shortly, the rival replaces
+//! the outgoing connection.
+//!
+//! Invalid data, silence or a stuck peer affect only that peer's connection, and use at most a
+//! bounded queue.
 
 use super::link::{Down, Kept, Link, LinkConfig, LinkEvent, Origin, Phase};
 use super::out::Out;
@@ -25,21 +28,21 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// Where events go. It must not call back.
+/// The receiver of link events. It must not call back into [`Links`].
 pub(super) type Sink<'a> = &'a mut dyn FnMut(LinkEvent);
 
-/// All connections of one listening socket.
+/// All connections of one listener.
 #[derive(Debug)]
 pub(super) struct Links {
     port: Port,
     own: SocketAddr,
     handshake: Bytes,
     config: LinkConfig,
-    /// Connections that were idle for this long are closed.
+    /// The idle time after which a connection is closed.
     idle: Option<Duration>,
     peers: BTreeMap<SocketAddr, Peer>,
-    /// Which peer a connection belongs to. While a rejected connection is mourned
-    /// ([`State::Expecting`]), its name stays here for the timer.
+    /// The peer of each connection. In [`State::Expecting`], the id of the rejected connection
+    /// stays here as the key of the timer.
     conns: BTreeMap<ConnId, SocketAddr>,
     unidentified: BTreeMap<ConnId, Unidentified>,
     timers: Timers,
@@ -49,7 +52,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// No connections yet. `own` is where this socket listens.
+    /// Creates an empty set. `own` is the address of the listener.
     pub(super) fn new(port: Port, own: SocketAddr, config: LinkConfig) -> Self {
         let peer = IpAddress::from(own);
         let (first, idle) = match port {
@@ -72,23 +75,23 @@ impl Links {
         }
     }
 
-    /// Numbers the connections in a range of their own, so that several listeners can share a driver.
+    /// Assigns connection ids from a separate range, so that several listeners can share a driver.
     pub(super) fn with_id_range(mut self, range: u64) -> Self {
         self.next_conn += range << 48;
         self
     }
 
-    /// Whether this connection is one of this socket's.
+    /// Returns whether the connection belongs to this listener.
     pub(super) fn knows(&self, conn: ConnId) -> bool {
         self.conns.contains_key(&conn) || self.unidentified.contains_key(&conn)
     }
 
-    /// Whether this is where this socket itself listens.
+    /// Returns whether `at` is the address of this listener.
     pub(super) fn is_own(&self, at: SocketAddr) -> bool {
         key(at) == self.own
     }
 
-    /// Whether frames can be sent to this peer at once.
+    /// Returns whether frames can be sent to the peer immediately.
     pub(super) fn is_up(&self, peer: SocketAddr) -> bool {
         match self.peers.get(&key(peer)).map(|p| &p.state) {
             Some(State::Linked { link, .. }) => link.phase != Phase::Connecting,
@@ -96,7 +99,7 @@ impl Links {
         }
     }
 
-    /// Whether there is a connection with this peer, or one is on its way.
+    /// Returns whether a connection to the peer exists, is being opened or is expected.
     pub(super) fn is_busy(&self, peer: SocketAddr) -> bool {
         match self.peers.get(&key(peer)).map(|p| &p.state) {
             Some(State::Linked { .. } | State::Expecting { .. }) => true,
@@ -104,12 +107,12 @@ impl Links {
         }
     }
 
-    /// All peers with a connection.
+    /// Returns the peers that have a connection.
     pub(super) fn linked(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.peers.iter().filter(|(_, p)| matches!(p.state, State::Linked { .. })).map(|(a, _)| *a)
     }
 
-    /// Sends a frame (with its length in front), connecting first if need be. It may be lost.
+    /// Sends a length-prefixed frame, connecting first if necessary. The frame may be lost.
     pub(super) fn send(&mut self, now: Time, to: SocketAddr, frame: Bytes, out: &mut Out) {
         if self.closed {
             return out.unsent(now, Some(to), DropReason::NotConnected);
@@ -135,14 +138,14 @@ impl Links {
         }
     }
 
-    /// Makes a connection unless there is one, without regard to earlier failures.
+    /// Opens a connection unless one exists, ignoring any backoff.
     pub(super) fn connect(&mut self, now: Time, to: SocketAddr, out: &mut Out) {
         let peer = key(to);
         if self.is_busy(to) || self.closed {
             return;
         }
         let backoff = self.peers.get(&peer).map(|p| p.backoff);
-        if backoff.is_none() && !self.has_room(now) {
+        if backoff.is_none() && !self.has_capacity(now) {
             return out.unsent(now, Some(to), DropReason::OverLimit);
         }
         let backoff = backoff.unwrap_or_default();
@@ -157,15 +160,16 @@ impl Links {
         self.peers.insert(peer, Peer { state: State::Linked { link, rival: None }, backoff });
     }
 
-    /// Whether one more peer can be remembered. Old failures make room first.
-    fn has_room(&mut self, now: Time) -> bool {
+    /// Returns whether another peer can be added. At the limit, first removes the peers whose
+    /// backoff has expired.
+    fn has_capacity(&mut self, now: Time) -> bool {
         if self.peers.len() >= self.config.max_peers {
             self.peers.retain(|_, p| !matches!(p.state, State::Backoff { until } if until <= now));
         }
         self.peers.len() < self.config.max_peers
     }
 
-    /// Something happened to a connection of this socket.
+    /// Processes a socket event for a connection of this listener.
     pub(super) fn on_event(&mut self, now: Time, ev: RawEvent, out: &mut Out, sink: Sink<'_>) {
         match ev {
             RawEvent::Received { conn, bytes } => self.on_received(now, conn, bytes, out, sink),
@@ -216,7 +220,7 @@ impl Links {
 
     fn on_connected(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         let Some(peer) = self.conns.get(&conn).copied() else { return };
-        let doomed_is_read = self.reads_the_doomed();
+        let reads_loser = self.reads_losing_connection();
         let Some(State::Linked { link, rival }) = self.peers.get_mut(&peer).map(|p| &mut p.state)
         else {
             return;
@@ -225,15 +229,16 @@ impl Links {
             return;
         }
         link.phase = Phase::Young;
-        let rejected = if doomed_is_read { None } else { rival.take() };
+        let rejected = if reads_loser { None } else { rival.take() };
         self.arm(conn, now + LinkConfig::YOUNG);
         if let Some(rival) = rejected {
-            // Both are new: the rule of simultaneous connections decides, and a rival exists only
-            // where it decides for ours.
+            // Both connections are new, so the rule for simultaneous connections applies. A rival
+            // exists only if that rule favours the outgoing connection.
             self.forget(rival.conn);
             out.counters.rejected += 1;
             out.close_gracefully(rival.conn);
         }
+        out.counters.made += 1;
         out.link(now, peer, "connected");
         sink(LinkEvent::Up { peer, accepted: false });
     }
@@ -274,7 +279,7 @@ impl Links {
         self.read(now, conn, out, sink);
     }
 
-    /// Hands over the frames that are complete.
+    /// Passes all complete frames to `sink`.
     fn read(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         let Some(peer) = self.conns.get(&conn).copied() else { return };
         if self.may_be_rejected(peer, conn) {
@@ -310,16 +315,16 @@ impl Links {
         }
     }
 
-    /// Whether `conn` is a rival that is rejected if the outgoing connection succeeds. The peer then
-    /// sends its frames again, so reading them now would duplicate unreliable messages.
+    /// Returns whether `conn` is a rival that is rejected if the outgoing connection succeeds. The
+    /// peer then retransmits its frames, so reading them now would duplicate unreliable messages.
     fn may_be_rejected(&self, peer: SocketAddr, conn: ConnId) -> bool {
         let state = self.peers.get(&peer).map(|p| &p.state);
-        !self.reads_the_doomed()
+        !self.reads_losing_connection()
             && matches!(state, Some(State::Linked { link, .. })
                 if link.conn != conn && link.phase == Phase::Connecting)
     }
 
-    /// The peer is content with our connection.
+    /// Marks an outgoing connection as accepted by the peer.
     fn establish(&mut self, now: Time, conn: ConnId) {
         self.disarm(conn);
         self.arm_idle(now, conn);
@@ -332,7 +337,7 @@ impl Links {
         }
     }
 
-    /// A peer said who it is. Says whether its connection is kept.
+    /// Processes the handshake of an incoming connection. Returns whether the connection is kept.
     fn identify(
         &mut self,
         now: Time,
@@ -344,8 +349,8 @@ impl Links {
         let Some(newcomer) = self.unidentified.remove(&conn) else { return false };
         self.disarm(conn);
         let peer = handshake.peer.socket_addr().map(key);
-        let Some(peer) =
-            peer.filter(|p| *p != self.own && (self.peers.contains_key(p) || self.has_room(now)))
+        let Some(peer) = peer
+            .filter(|p| *p != self.own && (self.peers.contains_key(p) || self.has_capacity(now)))
         else {
             out.counters.unidentified += 1;
             out.abort(conn);
@@ -376,30 +381,33 @@ impl Links {
         let Some(State::Linked { link, .. }) = self.peers.get(&peer).map(|p| &p.state) else {
             return Verdict::Adopt;
         };
-        let we_are_lower = IpAddress::from(self.own) < IpAddress::from(peer);
+        let is_lower = IpAddress::from(self.own) < IpAddress::from(peer);
         match (link.origin, new.origin) {
-            // Handshakes may arrive in another order than the peer connected in.
-            (Origin::Theirs(old), Origin::Theirs(new)) if new < old => Verdict::Reject,
-            (Origin::Theirs(_), _) => Verdict::Adopt,
-            (Origin::Ours, _) if we_are_lower => Verdict::Adopt,
-            (Origin::Ours, _) => match link.phase {
-                Phase::Young if !self.reads_the_doomed() => Verdict::Reject,
+            // Handshakes may arrive in a different order than the connections were opened.
+            (Origin::Incoming(old), Origin::Incoming(new)) if new < old => Verdict::Reject,
+            (Origin::Incoming(_), _) => Verdict::Adopt,
+            (Origin::Outgoing, _) if is_lower => Verdict::Adopt,
+            (Origin::Outgoing, _) => match link.phase {
+                Phase::Young if !self.reads_losing_connection() => Verdict::Reject,
                 Phase::Young | Phase::Connecting | Phase::Established => Verdict::Watch,
             },
         }
     }
 
-    /// Of two new connections the peer closes the wrong one itself. FD_SOCK2's is read until then:
-    /// JGroups' question on it is not repeated, and without an answer we would be suspected. The
-    /// transport's is not: all that is on it comes again.
-    fn reads_the_doomed(&self) -> bool {
+    /// Returns whether the losing one of two simultaneous connections is read until the peer closes
+    /// it.
+    ///
+    /// FD_SOCK2 must read it: JGroups does not repeat the request that it sends there, and would
+    /// suspect this member without a response. The transport does not read it, because all its
+    /// frames are retransmitted.
+    fn reads_losing_connection(&self) -> bool {
         match self.port {
             Port::Transport => false,
             Port::Layer(_) => true,
         }
     }
 
-    /// Keeps a connection of the peer beside ours until it is clear which one lives.
+    /// Keeps an incoming connection as a rival until it is clear which connection survives.
     fn watch(&mut self, now: Time, peer: SocketAddr, new: Link, out: &mut Out) {
         let conn = new.conn;
         let Some(State::Linked { rival, .. }) = self.peers.get_mut(&peer).map(|p| &mut p.state)
@@ -415,8 +423,8 @@ impl Links {
         }
     }
 
-    /// Makes `new` the connection with `peer`; an old one is closed, and what may be lost on it is
-    /// sent again.
+    /// Makes `new` the connection to `peer`. Closes the previous connection, and retransmits the
+    /// frames that may have been lost on it.
     fn adopt(&mut self, now: Time, peer: SocketAddr, mut new: Link, out: &mut Out) {
         self.conns.insert(new.conn, peer);
         let kept = match self.peers.remove(&peer).map(|p| p.state) {
@@ -431,8 +439,8 @@ impl Links {
                 }
                 link.kept
             }
-            Some(State::Expecting { mourned, kept }) => {
-                self.forget(mourned);
+            Some(State::Expecting { rejected_conn, kept }) => {
+                self.forget(rejected_conn);
                 kept
             }
             Some(State::Backoff { .. }) | None => Kept::default(),
@@ -446,10 +454,10 @@ impl Links {
         self.peers.insert(peer, Peer { state, backoff: Duration::ZERO });
     }
 
-    /// A connection is gone.
+    /// Handles the end of a connection.
     fn lose(&mut self, now: Time, conn: ConnId, why: Down, out: &mut Out, sink: Sink<'_>) {
         if self.link_mut(conn).is_none() {
-            // Of a mourned connection nothing is news; its name stays for the timer.
+            // Ignore further events of a rejected connection, whose id remains only for the timer.
             return;
         }
         let Some(peer) = self.forget(conn) else { return };
@@ -462,10 +470,10 @@ impl Links {
         if let Some(rival) = rival.take() {
             return self.promote(now, peer, rival, out, sink);
         }
-        let we_are_lower = IpAddress::from(self.own) < IpAddress::from(peer);
-        if why == Down::Graceful && link.phase == Phase::Young && we_are_lower {
+        let is_lower = IpAddress::from(self.own) < IpAddress::from(peer);
+        if why == Down::Graceful && link.phase == Phase::Young && is_lower {
             let kept = core::mem::take(&mut link.kept);
-            entry.state = State::Expecting { mourned: conn, kept };
+            entry.state = State::Expecting { rejected_conn: conn, kept };
             self.conns.insert(conn, peer);
             self.arm(conn, now + LinkConfig::EXPECTING);
             return;
@@ -482,7 +490,7 @@ impl Links {
         sink(LinkEvent::Down { peer, why });
     }
 
-    /// The rival takes the place of our connection.
+    /// Replaces the outgoing connection with its rival.
     fn promote(&mut self, now: Time, peer: SocketAddr, rival: Link, out: &mut Out, sink: Sink<'_>) {
         let conn = rival.conn;
         self.disarm(conn);
@@ -491,7 +499,7 @@ impl Links {
         self.read(now, conn, out, sink);
     }
 
-    /// Fires what is due.
+    /// Fires the timers that are due.
     pub(super) fn advance(&mut self, now: Time, out: &mut Out, sink: Sink<'_>) {
         let horizon = self.timers.horizon();
         while let Some((_, key)) = self.timers.take_due(now, horizon, |_| true) {
@@ -520,7 +528,7 @@ impl Links {
                 }
             }
             Some(State::Expecting { kept, .. }) => {
-                // The peer's own connection did not come after all.
+                // The expected connection from the peer did not arrive.
                 let kept = core::mem::take(kept);
                 self.forget(conn);
                 self.peers.remove(&peer);
@@ -533,8 +541,8 @@ impl Links {
         }
     }
 
-    /// Closes connections with peers outside `keep` and forgets failures with them. Connections
-    /// younger than two seconds stay: they may belong to members that are about to join.
+    /// Closes the connections to peers outside `keep`, and clears their backoff. Connections
+    /// younger than two seconds are kept, because they may belong to joining members.
     pub(super) fn retain(&mut self, now: Time, keep: &[SocketAddr], out: &mut Out) {
         let gone: Vec<SocketAddr> = self
             .peers
@@ -554,7 +562,7 @@ impl Links {
         }
     }
 
-    /// Closes the connection with one peer, announced.
+    /// Closes the connection to one peer, gracefully if possible.
     pub(super) fn close(&mut self, now: Time, peer: SocketAddr, out: &mut Out) {
         let Some(entry) = self.peers.remove(&key(peer)) else { return };
         match entry.state {
@@ -562,24 +570,25 @@ impl Links {
                 out.link(now, peer, "closed");
                 for link in rival.into_iter().chain([link]) {
                     self.forget(link.conn);
-                    // What a stuck peer has not taken is not worth waiting for; a connection in
-                    // the making is, if it carries our last words.
-                    let in_the_making = link.phase == Phase::Connecting && !self.closed;
-                    if link.in_flight > LinkConfig::KEPT || in_the_making {
+                    // Do not wait for a stuck peer to drain its queue. Wait for a pending connect
+                    // only at shutdown, when it carries this member's final messages.
+                    let abandon_connect = link.phase == Phase::Connecting && !self.closed;
+                    if link.in_flight > LinkConfig::KEPT || abandon_connect {
                         out.abort(link.conn);
                     } else {
                         out.close_gracefully(link.conn);
                     }
                 }
             }
-            State::Expecting { mourned, .. } => {
-                self.forget(mourned);
+            State::Expecting { rejected_conn, .. } => {
+                self.forget(rejected_conn);
             }
             State::Backoff { .. } => {}
         }
     }
 
-    /// Closes everything, announced. Nothing is connected or accepted afterwards.
+    /// Closes all connections, gracefully if possible. No connection is opened or accepted
+    /// afterwards.
     pub(super) fn shutdown(&mut self, now: Time, out: &mut Out) {
         self.closed = true;
         for peer in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -591,7 +600,7 @@ impl Links {
         self.timers.clear();
     }
 
-    /// When [`Links::advance`] has something to do next.
+    /// Returns the time at which [`Links::advance`] must be called next.
     pub(super) fn deadline(&self) -> Option<Time> {
         self.timers.next_deadline()
     }
@@ -610,16 +619,16 @@ impl Links {
     }
 }
 
-// Connections that nobody uses (JGroups `conn_expire_time`).
+// Expiry of idle connections (JGroups `conn_expire_time`).
 impl Links {
-    /// Looks at an established connection when it could have been idle for too long.
+    /// Arms the idle timer of an established connection.
     pub(super) fn arm_idle(&mut self, now: Time, conn: ConnId) {
         if let Some(idle) = self.idle {
             self.arm(conn, now + idle);
         }
     }
 
-    /// Closes a connection that was not used for too long; otherwise looks again when it could be.
+    /// Closes a connection that has been idle for too long, or else arms its idle timer again.
     pub(super) fn close_if_idle(
         &mut self,
         now: Time,
@@ -631,8 +640,8 @@ impl Links {
         let (Some(idle), Some(link)) = (self.idle, self.link_mut(conn)) else { return };
         let until = link.used + idle;
         if now < until || link.in_flight > 0 {
-            let again = until.max(now + idle / 2);
-            return self.arm(conn, again);
+            let next_check = until.max(now + idle / 2);
+            return self.arm(conn, next_check);
         }
         self.close(now, peer, out);
         sink(LinkEvent::Down { peer, why: Down::Graceful });

@@ -1,4 +1,4 @@
-//! The edge of TCP: a packet is a frame on the connection with each of its receivers.
+//! The edge for TCP, which sends a packet as one frame on the connection to each recipient.
 
 use super::datagrams::decode;
 use super::frames::{FrameBuffer, Packet};
@@ -11,7 +11,7 @@ use crate::stack::net::{NetEvent, Route};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// Packets to frames on connections and back.
+/// Converts between packets and frames on TCP connections.
 #[derive(Debug)]
 pub(super) struct Mesh {
     pub(super) links: Links,
@@ -19,14 +19,14 @@ pub(super) struct Mesh {
 }
 
 impl Mesh {
-    /// `own`: where this member's transport listens.
+    /// `own` is the listening address of this member's transport.
     pub(super) fn new(own: SocketAddr, config: LinkConfig) -> Self {
         let links = Links::new(Port::Transport, own, config);
         Self { links, buffer: FrameBuffer::new(config.wire) }
     }
 
-    /// Sends a frame; all its receivers share one encoding. A transport over streams names its
-    /// receivers; a frame to the group goes to everybody that is connected.
+    /// Sends a packet, encoding it once for all recipients. The TCP transport lists the recipients
+    /// explicitly; [`Route::Multicast`] sends to every connected peer.
     pub(super) fn send(&mut self, now: Time, packet: Packet<'_>, out: &mut Out) {
         let bytes = self.buffer.streamed(packet);
         match packet.route() {
@@ -44,9 +44,11 @@ impl Mesh {
         }
     }
 
-    /// Something happened to a connection. The stack learns of peers that refuse, as discovery need
-    /// not wait for them; otherwise connections come and go unseen. Frames go to `sink` as they are decoded; one that
-    /// cannot be decoded spoils itself only, since its length is known.
+    /// Processes a socket event, and passes decoded frames to `sink`.
+    ///
+    /// The stack is notified of refused connections, so that discovery need not wait for those
+    /// peers. It sees no other connection changes. An undecodable frame does not affect later ones,
+    /// because its length is known.
     pub(super) fn receive(
         &mut self,
         now: Time,
@@ -55,19 +57,19 @@ impl Mesh {
         sink: &mut dyn FnMut(NetEvent),
     ) {
         self.links.on_event(now, ev, out, &mut |ev| {
-            meaning(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
+            to_net_event(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
         });
     }
 
     /// Fires due timers. A connection that one of them promotes passes its buffered frames to `sink`.
     pub(super) fn advance(&mut self, now: Time, out: &mut Out, sink: &mut dyn FnMut(NetEvent)) {
         self.links.advance(now, out, &mut |ev| {
-            meaning(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
+            to_net_event(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
         });
     }
 }
 
-fn meaning(wire: crate::wire::Context, ev: LinkEvent) -> Option<NetEvent> {
+fn to_net_event(wire: crate::wire::Context, ev: LinkEvent) -> Option<NetEvent> {
     match ev {
         LinkEvent::Frame { peer, bytes } => Some(decode(wire, bytes, Some(peer))),
         LinkEvent::Garbage { from, error } => Some(NetEvent::Undecodable { error, from }),

@@ -1,7 +1,9 @@
-//! The edge of a member: a [`crate::Stack`] of messages on one side, datagrams and byte streams on
-//! the other. Drivers and the simulator run a [`Node`] and move bytes, nothing else: codecs, the TCP
-//! handshake, the rule for simultaneous connections and the graceful-close marker are all in here,
-//! so they are simulated too.
+//! The network edge of a member, which converts between the messages of a [`crate::Stack`] and
+//! datagrams or byte streams.
+//!
+//! Drivers and the simulator run a [`Node`] and only move bytes. The codecs, the TCP handshake, the
+//! resolution of simultaneous connections and the graceful-close marker are all implemented here,
+//! so the simulator covers them too.
 
 mod datagrams;
 mod frames;
@@ -32,23 +34,26 @@ use mesh::Mesh;
 use out::Out;
 use streams::Streams;
 
-/// What a node must be told of its surroundings.
+/// The environment in which a node runs.
 #[derive(Clone, Debug)]
 pub struct NodeEnv {
-    /// The member's identity; fresh for every incarnation.
+    /// The member's UUID, which must be new for every incarnation.
     pub local: Uuid,
     /// Its logical name.
     pub name: Arc<str>,
-    /// Where the driver has bound its sockets.
+    /// The addresses to which the driver has bound its sockets.
     pub bound: Bound,
-    /// Seeds all randomness of the node.
+    /// The seed for all randomness of the node.
     pub seed: u64,
-    /// Whether facts are collected for [`Node::poll_trace`].
+    /// Whether to collect trace events for [`Node::poll_trace`].
     pub tracing: bool,
 }
 
-/// One member with its edge. Call it as a [`Stack`]: any number of inputs, then
-/// [`advance`](Node::advance), then [`end_turn`](Node::end_turn), then drain the polls.
+/// A stack together with its network edge.
+///
+/// A driver calls it in turns, like a [`Stack`]: any number of inputs, then
+/// [`advance`](Node::advance), then [`end_turn`](Node::end_turn), then the `poll_*` methods until
+/// they are drained.
 #[derive(Debug)]
 pub struct Node {
     stack: Stack,
@@ -58,19 +63,19 @@ pub struct Node {
     finished: bool,
 }
 
-/// How packets travel.
+/// The transport-specific part of the edge.
 #[derive(Debug)]
 enum Edge {
     Datagrams(Datagrams),
     Mesh(Mesh),
 }
 
-/// In a turn, the layers may answer what the edge tells them at once so many times; what is then
-/// left waits for the next turn.
+/// The maximum number of times per turn that layers can react to immediate stream events. Remaining
+/// output waits for the next turn.
 const ROUNDS: usize = 16;
 
 impl Node {
-    /// A node of these layers, bottom first.
+    /// Creates a node from these layers, bottom first.
     #[must_use]
     pub fn from_layers(
         layers: Vec<Box<dyn Protocol>>,
@@ -103,12 +108,12 @@ impl Node {
         Node { stack, edge, streams, out, finished: false }
     }
 
-    /// A request of the application.
+    /// Processes a command of the application.
     pub fn submit(&mut self, now: Time, cmd: Command) {
         self.stack.submit(now, cmd);
     }
 
-    /// Requests of the application to send these messages ([`Stack::submit_sends`]).
+    /// Sends these messages in order ([`Stack::submit_sends`]).
     pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = send::SendRequest>) {
         self.stack.submit_sends(now, sends);
     }
@@ -118,7 +123,7 @@ impl Node {
         self.stack.submit_batch(now, batch);
     }
 
-    /// Something happened on the network.
+    /// Processes an event from the driver's sockets.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
         let Node { stack, edge, streams, out, finished } = self;
         let (conn, port) = match &ev {
@@ -161,15 +166,15 @@ impl Node {
                     stack.receive(now, ev);
                 }
             }
-            // Nobody waits behind this listener.
+            // No layer owns this listener.
             None if port.is_some() => out.abort(conn),
-            // News of a connection that was given up.
+            // A late event for a connection that was already closed.
             None => {}
         }
     }
 
-    /// Fires what is due. `input_left`: received input is still waiting, so timers that judge peers
-    /// hold back, also those of connections (DECISIONS 18).
+    /// Fires the timers that are due. Set `input_left` if received input is still queued; this
+    /// defers the timers of failure detection and of connections.
     pub fn advance(&mut self, now: Time, input_left: bool) {
         if !input_left {
             if let Edge::Mesh(mesh) = &mut self.edge {
@@ -185,19 +190,19 @@ impl Node {
         self.stack.advance(now, input_left);
     }
 
-    /// Ends the turn: everything that the stack wants sent becomes raw operations.
+    /// Ends the turn, and converts the stack's network output into [`RawOp`]s.
     pub fn end_turn(&mut self, now: Time) {
         for _ in 0..ROUNDS {
             self.stack.end_turn(now);
             while let Some(op) = self.stack.poll_net() {
                 self.perform(now, op);
             }
-            let mut told = false;
+            let mut had_events = false;
             while let Some(ev) = self.streams.iter_mut().find_map(Streams::poll) {
-                told = true;
+                had_events = true;
                 self.stack.receive(now, ev);
             }
-            if !told {
+            if !had_events {
                 return;
             }
         }
@@ -246,22 +251,23 @@ impl Node {
         }
     }
 
-    /// The next thing for the driver to do.
+    /// Returns the next operation for the driver.
     pub fn poll_raw(&mut self) -> Option<RawOp> {
         self.out.raw.pop_front()
     }
 
-    /// The next thing to tell the application.
+    /// Returns the next event for the application.
     pub fn poll_app(&mut self) -> Option<AppEvent> {
         self.stack.poll_app()
     }
 
-    /// The next fact, if facts are collected. Facts of the edge come after those of the stack.
+    /// Returns the next trace event, if tracing is enabled. Events of the edge follow those of the
+    /// stack.
     pub fn poll_trace(&mut self) -> Option<(Time, Trace)> {
         self.stack.poll_trace().or_else(|| self.out.traces.pop_front())
     }
 
-    /// When [`Node::advance`] has something to do next.
+    /// Returns the time at which [`Node::advance`] must be called next.
     #[must_use]
     pub fn poll_deadline(&self) -> Option<Time> {
         let mesh = match &self.edge {
@@ -272,30 +278,30 @@ impl Node {
         self.stack.poll_deadline().into_iter().chain(mesh).chain(streams).min()
     }
 
-    /// Whether the member has left and everything is closed or told to close. A node does not
-    /// start again.
+    /// Returns whether the member has left and all connections are closed or closing. A finished
+    /// node cannot be restarted.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.finished
     }
 
-    /// The stack.
+    /// Returns the stack.
     #[must_use]
     pub fn stack(&self) -> &Stack {
         &self.stack
     }
 
-    /// The stack, to be acted upon directly.
+    /// Returns the stack for direct modification.
     pub fn stack_mut(&mut self) -> &mut Stack {
         &mut self.stack
     }
 
-    /// Everything on which the later behaviour of this node depends, as text; see
+    /// Writes, as text, all state that determines the node's future behaviour; see
     /// [`Stack::write_state`].
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Returns any error of `out`.
     pub fn write_state(&self, out: &mut dyn core::fmt::Write) -> core::fmt::Result {
         self.stack.write_state(out)?;
         if let Edge::Mesh(mesh) = &self.edge {
@@ -304,7 +310,8 @@ impl Node {
         writeln!(out, "{:?} {:?} {}", self.streams, self.out.raw, self.finished)
     }
 
-    /// Reports every counter and gauge as (layer, name, value); those of the edge as "EDGE".
+    /// Reports every counter and gauge as (layer, name, value). The edge uses the layer name
+    /// "EDGE".
     pub fn inspect(&self, out: &mut dyn FnMut(&'static str, &str, u64)) {
         self.stack.inspect(out);
         self.out.inspect(out);

@@ -1,4 +1,4 @@
-//! What the edge produces: operations for the driver, facts, counters.
+//! The output of the edge: driver operations, trace events and counters.
 
 use crate::node::{Closing, RawOp};
 use crate::stack::net::ConnId;
@@ -7,7 +7,7 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// Collects what the edge wants to say and counts what it had to drop.
+/// Collects the output of the edge.
 #[derive(Debug, Default)]
 pub(super) struct Out {
     pub(super) raw: VecDeque<RawOp>,
@@ -16,39 +16,41 @@ pub(super) struct Out {
     pub(super) counters: Counters,
 }
 
-/// How often the edge did something worth counting.
+/// The counters of the edge.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counters {
-    /// Frames that were not handed to the driver: no connection, or too much on its way.
+    /// Frames that were not passed to the driver, because there was no connection or its queue was
+    /// full.
     pub(super) unsent: u64,
-    /// Packets larger than a datagram can be: a bug of the layers above.
+    /// Packets too large for a datagram, which indicate a bug in the layers above.
     pub(super) oversized: u64,
-    /// Connections that were closed because another one with the same peer was preferred.
+    /// Connections that were closed in favour of another connection to the same peer.
     pub(super) rejected: u64,
-    /// Connections on which something came that is no stream of frames.
+    /// Connections that carried an invalid handshake or invalid framing.
     pub(super) garbage: u64,
-    /// Connections whose peer did not say in time who it is, or that found no room.
+    /// Incoming connections that were closed because the handshake timed out or named no acceptable
+    /// peer, or because a limit was reached.
     pub(super) unidentified: u64,
-    /// Connections that took the place of none or of another one with the same peer.
+    /// Incoming connections that were adopted as the connection to their peer.
     pub(super) made: u64,
-    /// Attempts to connect that failed.
+    /// Failed connection attempts.
     pub(super) failed: u64,
 }
 
 impl Out {
-    /// States a fact, built only if somebody wants facts.
-    pub(super) fn trace(&mut self, now: Time, fact: impl FnOnce() -> Trace) {
+    /// Emits a trace event. The closure is called only if tracing is enabled.
+    pub(super) fn trace(&mut self, now: Time, event: impl FnOnce() -> Trace) {
         if self.tracing {
-            self.traces.push_back((now, fact()));
+            self.traces.push_back((now, event()));
         }
     }
 
-    /// States what became of the connection with a peer.
+    /// Traces a change of the connection to a peer.
     pub(super) fn link(&mut self, now: Time, peer: SocketAddr, what: &'static str) {
         self.trace(now, || Trace::Link { peer, what });
     }
 
-    /// Counts a frame that is not sent.
+    /// Counts and traces a frame that is not sent.
     pub(super) fn unsent(&mut self, now: Time, to: Option<SocketAddr>, why: DropReason) {
         self.counters.unsent += 1;
         self.trace(now, || Trace::Unsent { to, why });
@@ -62,12 +64,12 @@ impl Out {
         self.raw.push_back(RawOp::Close { conn, how: Closing::Abort });
     }
 
-    /// The peer has said goodbye: its end is waited for.
+    /// Closes a connection whose peer has announced its close, after the peer has closed its side.
     pub(super) fn close_after_peer(&mut self, conn: ConnId) {
         self.raw.push_back(RawOp::Close { conn, how: Closing::AfterPeer });
     }
 
-    /// Says goodbye, then closes once that is written.
+    /// Writes the graceful-close marker, then closes the connection.
     pub(super) fn close_gracefully(&mut self, conn: ConnId) {
         self.write(conn, Bytes::from_static(&[0xff, 0xff, 0xff, 0xfb]));
         self.raw.push_back(RawOp::Close { conn, how: Closing::Orderly });

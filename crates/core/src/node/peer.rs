@@ -1,4 +1,4 @@
-//! What is known of a peer: its connection, or why there is none.
+//! The connection state of one peer.
 
 use super::link::{Kept, Link};
 use crate::Time;
@@ -7,21 +7,21 @@ use crate::wire::tcp::StreamDecoder;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A peer that is connected, was, or is to be.
+/// A peer with a current, pending or recently failed connection.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) state: State,
-    /// The last wait after a failure; zero after a success.
+    /// The last backoff delay; zero after a successful connection.
     pub(super) backoff: Duration,
 }
 
 #[derive(Debug)]
 pub(super) enum State {
-    /// There is a connection, or one is being made. A rival is a younger one of the peer.
+    /// A connection exists or is being opened. `rival` is a newer connection from the peer.
     Linked { link: Link, rival: Option<Link> },
-    /// The peer rejected our connection, so its own must be about to arrive.
-    Expecting { mourned: ConnId, kept: Kept },
-    /// An attempt failed; nothing is sent until then.
+    /// The peer rejected the outgoing connection, so its own connection is about to arrive.
+    Expecting { rejected_conn: ConnId, kept: Kept },
+    /// A connection attempt failed. Frames are dropped until the backoff ends.
     Backoff { until: Time },
 }
 
@@ -33,12 +33,12 @@ pub(super) struct Unidentified {
     pub(super) from: SocketAddr,
 }
 
-/// What becomes of a connection that a peer has made.
+/// The decision about an incoming connection.
 pub(super) enum Verdict {
-    /// It is the connection with this peer from now on.
+    /// It becomes the connection to this peer.
     Adopt,
-    /// It is closed, ours or a newer one is kept.
+    /// It is closed in favour of the outgoing connection or a newer incoming one.
     Reject,
-    /// It is kept beside ours for a moment.
+    /// It is kept briefly as a rival of the outgoing connection.
     Watch,
 }

@@ -1,4 +1,4 @@
-//! Bytes in and out: what a driver must be able to do.
+//! The byte-level interface between a node and its driver.
 
 use crate::stack::net::ConnId;
 use crate::stack::provider::ProviderRequest;
@@ -11,7 +11,7 @@ use core::num::NonZeroUsize;
 /// A listening socket of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
-    /// The transport's (TCP only).
+    /// The listener of the transport (TCP only).
     Transport,
     /// The listener of the layer with this protocol id.
     Layer(ProtId),
@@ -22,7 +22,7 @@ impl Port {
     pub const MONITOR: Port = Port::Layer(ProtId::FD_SOCK2);
 }
 
-/// Where the driver has bound a node, before it starts.
+/// The addresses that the driver has bound before starting a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bound {
     /// The unicast socket (UDP), the listener (TCP), or the hub address: the member's physical
@@ -32,36 +32,38 @@ pub struct Bound {
     pub listeners: Vec<(ProtId, SocketAddr)>,
 }
 
-/// Where a datagram goes.
+/// The destination of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cast {
     /// To the group's multicast address.
     Group,
-    /// To the multicast address of discovery (MPING), from a socket of its own.
+    /// To the discovery address of MPING, from a separate socket.
     Discovery,
     /// To one address.
     To(SocketAddr),
 }
 
-/// How a connection is closed.
+/// The way in which a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closing {
-    /// After what is queued was written.
+    /// Closes after the queued data is written.
     Orderly,
-    /// The peer has announced its end. What is queued is dropped, what arrives is not reported, and
-    /// our end follows the peer's: JGroups logs an error when a connection ends, or is reset,
-    /// between its announcement and its own end.
+    /// Closes after the peer has closed its side, which it has announced. Queued data is dropped,
+    /// and received data is not reported.
+    ///
+    /// JGroups logs an error if a connection is closed or reset between its announcement and its
+    /// own close.
     AfterPeer,
-    /// At once; what is queued is dropped.
+    /// Closes immediately and drops the queued data.
     Abort,
 }
 
-/// What a node wants its driver to do.
+/// An operation that a node requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RawOp {
-    /// Send a datagram; it may be lost.
+    /// Sends a datagram, which may be lost.
     Datagram {
-        /// Where to.
+        /// The destination.
         to: Cast,
         /// The packet, or several packets of `segment_size` bytes back to back.
         bytes: Bytes,
@@ -69,42 +71,43 @@ pub enum RawOp {
         /// segmentation offload); see [`RawOp::segments`].
         segment_size: Option<NonZeroUsize>,
     },
-    /// Run a request on the discovery provider of the layer with this protocol id, without
-    /// blocking. A refresh is answered by [`RawEvent::Lookup`].
+    /// Runs a request on the discovery provider of the layer with this protocol id, without
+    /// blocking. A refresh completes with [`RawEvent::Lookup`].
     Provider(ProtId, ProviderRequest),
-    /// Open a connection from an own ephemeral port; answered by [`RawEvent::Connected`] or
-    /// [`RawEvent::ConnectFailed`]. The driver never blocks on it.
+    /// Opens a connection from an ephemeral port, without blocking. Completes with
+    /// [`RawEvent::Connected`] or [`RawEvent::ConnectFailed`].
     Connect {
-        /// Its name from now on (below [`RawOp::ACCEPTED`]).
+        /// The id of the new connection, below [`RawOp::ACCEPTED`].
         conn: ConnId,
-        /// On behalf of which socket.
+        /// The listener to which the connection belongs.
         port: Port,
-        /// Where to.
+        /// The remote address.
         to: SocketAddr,
     },
-    /// Write to a connection. Queued by the driver per connection, so that a stuck one delays no
-    /// other; bytes written before `Connected` wait. The driver reports progress with
+    /// Writes to a connection. The driver queues data per connection, so that a stuck one does not
+    /// delay the others, and holds data written before `Connected`. It reports progress with
     /// [`RawEvent::Written`].
     Write {
         /// The connection.
         conn: ConnId,
-        /// What to write; shared among all peers of a multicast.
+        /// The data. All recipients of a multicast share one buffer.
         bytes: Bytes,
     },
-    /// Close a connection.
+    /// Closes a connection.
     Close {
         /// The connection.
         conn: ConnId,
-        /// When and how.
+        /// The way to close it.
         how: Closing,
     },
-    /// The node is done: write out what is queued within a moment, then close everything.
+    /// The node has finished. The driver flushes queued data for a short time, then closes all
+    /// sockets.
     Finished,
 }
 
 impl RawOp {
-    /// Connections that the driver accepts are numbered from here up, those that the node opens
-    /// below, so neither needs to ask the other.
+    /// The lowest id of an accepted connection. The driver assigns ids from here up, and the node
+    /// assigns lower ids to the connections that it opens, so the two need no coordination.
     pub const ACCEPTED: u64 = 1 << 63;
 
     /// Creates an operation that sends one datagram.
@@ -125,7 +128,7 @@ impl RawOp {
     }
 }
 
-/// What happened on the network.
+/// An event that a driver reports to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RawEvent {
     /// A datagram arrived.
@@ -140,50 +143,50 @@ pub enum RawEvent {
         /// The packet.
         bytes: Bytes,
     },
-    /// The last datagram to the group found nobody: no other member is on this hub.
+    /// The last datagram to the group had no recipient, because the hub has no other member.
     NoHubPeers,
     /// The addresses that a discovery provider found; `None` if the lookup failed.
     Lookup(ProtId, Option<Vec<SocketAddr>>),
-    /// Somebody connected.
+    /// A listener accepted a connection.
     Accepted {
-        /// The connection's name (at least [`RawOp::ACCEPTED`]).
+        /// The id of the new connection, at least [`RawOp::ACCEPTED`].
         conn: ConnId,
-        /// To which listener.
+        /// The listener.
         port: Port,
         /// The peer's (ephemeral) address.
         from: SocketAddr,
     },
-    /// A connection of ours stands.
+    /// An outgoing connection was established.
     Connected {
-        /// Which.
+        /// The connection.
         conn: ConnId,
     },
-    /// A connection of ours could not be made.
+    /// An outgoing connection could not be established.
     ConnectFailed {
-        /// Which.
+        /// The connection.
         conn: ConnId,
-        /// Nobody listens there, as opposed to no answer in time or no route.
+        /// Whether the connection was refused, as opposed to a timeout or an unreachable host.
         refused: bool,
     },
     /// Bytes arrived on a connection.
     Received {
-        /// Which.
+        /// The connection.
         conn: ConnId,
         /// The bytes.
         bytes: Bytes,
     },
-    /// So many bytes of earlier `Write`s left for the kernel.
+    /// Data of earlier `Write`s was passed to the kernel.
     Written {
-        /// Which.
+        /// The connection.
         conn: ConnId,
-        /// How many.
+        /// The number of bytes.
         bytes: usize,
     },
-    /// A connection is gone: end of stream, reset, or an error.
+    /// A connection ended with end of stream, a reset or an error.
     Closed {
-        /// Which.
+        /// The connection.
         conn: ConnId,
-        /// A reset or an error, as opposed to an orderly end of stream.
+        /// Whether it ended with a reset or an error, as opposed to an orderly end of stream.
         reset: bool,
     },
 }

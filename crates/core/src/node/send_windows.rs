@@ -9,7 +9,7 @@
 
 use super::Node;
 use crate::protocols::reliable::LEAST_COST;
-use crate::protocols::sequencer::MOST_WAITING_BYTES;
+use crate::protocols::sequencer::MAX_WAITING_BYTES;
 use crate::stack::query::SendCapacity;
 use crate::{Pool, Query, Uuid};
 use alloc::collections::BTreeMap;
@@ -123,7 +123,7 @@ impl SendWindows {
             QueueId::Free => return,
         };
         w.waiting = w.waiting.saturating_sub(completed);
-        w.held = capacity.as_ref().is_some_and(|c| !c.line_open);
+        w.held = capacity.as_ref().is_some_and(|c| !c.queue_open);
         if reachable {
             w.available =
                 capacity.as_ref().map_or(UNLIMITED, |c| c.credit).saturating_sub(w.queued);
@@ -177,59 +177,68 @@ impl SendWindows {
 
 impl Node {
     /// Returns the state of the queue to `dest` (`None`: multicasts). `max` is the value of
-    /// [`Node::most_room`], which changes only with the view.
+    /// [`Node::max_send_credit`], which changes only with the view.
     #[must_use]
     pub fn window_update(&self, dest: Option<Uuid>, max: u64, completed: u32) -> WindowUpdate {
         let group = self.stack().group();
         WindowUpdate {
             queue: dest.map_or(QueueId::Multicast, QueueId::Unicast),
-            capacity: self.room(dest),
+            capacity: self.send_capacity(dest),
             reachable: dest.map_or(group.view.is_some(), |to| group.is_member(to)),
             max,
             completed,
         }
     }
 
-    /// The room of the line to `dest` (`None`: to all): messages that cost its `credit` together may be
-    /// submitted without a call. `None`: nothing limits it.
+    /// Returns the capacity of the queue to `dest` (`None`: multicasts), or `None` if it is
+    /// unlimited. Messages with a total cost of up to `credit` may be submitted without an
+    /// operation.
     #[must_use]
-    pub fn room(&self, dest: Option<Uuid>) -> Option<SendCapacity> {
+    pub fn send_capacity(&self, dest: Option<Uuid>) -> Option<SendCapacity> {
         let stack = self.stack();
-        let mut room = stack.ask(|reply| Query::SendCapacity { dest, oob: false, bytes: 0, reply });
-        if stack.ask(|reply| Query::WaitsAbove(dest, reply)).is_some() {
-            return Some(SendCapacity { credit: 0, line_open: false, ..room.unwrap_or_default() });
+        let mut capacity =
+            stack.ask(|reply| Query::SendCapacity { dest, oob: false, bytes: 0, reply });
+        if stack.ask(|reply| Query::HeldByAdmission(dest, reply)).is_some() {
+            return Some(SendCapacity {
+                credit: 0,
+                queue_open: false,
+                ..capacity.unwrap_or_default()
+            });
         }
-        if let (None, Some(room)) = (dest, &mut room)
-            && self.way_of_ordered().is_some()
+        if let (None, Some(capacity)) = (dest, &mut capacity)
+            && self.ordered_first_hop().is_some()
         {
-            // SEQUENCER has room for more than flow control below it may ever take at once.
-            room.credit = room.credit.min(self.most_room(None));
+            // SEQUENCER can queue more than flow control below it can ever admit at once.
+            capacity.credit = capacity.credit.min(self.max_send_credit(None));
         }
-        room
+        capacity
     }
 
-    /// The most credit that [`Node::room`] can show for this line in this view.
+    /// Returns the most credit that [`Node::send_capacity`] can report for this queue in this view,
+    /// in bytes.
     #[must_use]
-    pub fn most_room(&self, dest: Option<Uuid>) -> u64 {
-        let most = |to: Option<Uuid>| {
+    pub fn max_send_credit(&self, dest: Option<Uuid>) -> u64 {
+        let max_credit = |to: Option<Uuid>| {
             let pool = if to.is_some() { Pool::Unicast } else { Pool::Multicast };
             let accounts = self.stack().ask(|reply| Query::Credits(pool, reply))?;
             accounts.iter().filter(|a| to.is_none_or(|to| a.peer == to)).map(|a| a.max).min()
         };
-        match self.way_of_ordered().filter(|_| dest.is_none()) {
-            Some(next) => most(next).map_or(u64::MAX, unwrapped).min(MOST_WAITING_BYTES),
-            None => most(dest).unwrap_or(u64::MAX),
+        match self.ordered_first_hop().filter(|_| dest.is_none()) {
+            Some(next) => max_credit(next).map_or(u64::MAX, unwrapped).min(MAX_WAITING_BYTES),
+            None => max_credit(dest).unwrap_or(u64::MAX),
         }
     }
 
-    /// In total order, where a multicast goes first: to the sequencer, or from there to all.
-    fn way_of_ordered(&self) -> Option<Option<Uuid>> {
+    /// Returns the first hop of an ordered multicast: the sequencer, or `Some(None)` for the group
+    /// if this member is the sequencer. Returns `None` without total order.
+    fn ordered_first_hop(&self) -> Option<Option<Uuid>> {
         let sequencer = self.stack().ask(|reply| Query::Sequencer(reply))?;
         Some(sequencer.filter(|s| *s != self.stack().local()))
     }
 }
 
-/// Wrapped for total order, a small message costs up to half as much again.
+/// Converts credit to payload bytes. Wrapping for total order adds up to 50% to the cost of a small
+/// message.
 fn unwrapped(credit: u64) -> u64 {
     credit / 3 * 2
 }
@@ -241,7 +250,7 @@ mod tests {
     const ALL: QueueId = QueueId::Multicast;
 
     fn update(queue: QueueId, credit: u64, completed: u32) -> WindowUpdate {
-        let capacity = Some(SendCapacity { line_open: true, credit, ..SendCapacity::default() });
+        let capacity = Some(SendCapacity { queue_open: true, credit, ..SendCapacity::default() });
         WindowUpdate { queue, capacity, reachable: true, max: 1000, completed }
     }
 

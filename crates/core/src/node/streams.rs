@@ -64,7 +64,8 @@ impl Streams {
     }
 
     fn connect(&mut self, now: Time, conn: ConnId, to: SocketAddr, out: &mut Out) {
-        // On one host, the ports that are searched for a peer include our own.
+        // If the peer is on this host, the port range that is searched includes this member's own
+        // port.
         if self.links.is_own(to) {
             return self.emit(StreamEvent::Failed { conn, refused: true });
         }

@@ -1,5 +1,5 @@
-//! The checks of a plan. What concerns one protocol and its neighbours follows from the protocols'
-//! specs; what concerns values is written out here, rule by rule.
+//! Plan validation. The checks of layer order and dependencies follow from each protocol's
+//! [`Spec`]. The checks of attribute values are written out individually.
 
 use super::{PlanProblem, ProtocolConfig, StackPlan};
 use crate::protocols::discovery::{MpingConfig, TcpPingConfig};
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-/// Beats come five times in a lease, and may take a moment.
+/// The minimum lease of PRIMARY. Heartbeats are sent five times per lease, and need time to arrive.
 const SHORTEST_LEASE: Duration = Duration::from_millis(100);
 
 pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
@@ -32,7 +32,7 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     if !specs.first().is_some_and(|s| s.provides.contains(&Facility::Transport)) {
         problems.push(PlanProblem::NoTransport);
     }
-    // The entry layer comes on top; layers are counted in a byte.
+    // A layer index is a byte, and the admission and RPC layers are added on top.
     if specs.len() > 253 {
         problems.push(PlanProblem::TooManyLayers(specs.len()));
     }
@@ -48,7 +48,7 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     check_windows(plan, problems);
 }
 
-/// No two layers may be taken for each other.
+/// Checks that no two layers have the same name, header id or exclusive facility.
 fn check_pairs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     for (i, b) in specs.iter().enumerate() {
         for a in &specs[..i] {
@@ -71,7 +71,7 @@ fn check_pairs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Services that several layers of one stack may offer side by side.
+/// Returns whether several layers of one stack may provide this facility.
 fn may_share(service: Facility) -> bool {
     match service {
         Facility::FailureDetection | Facility::Faults | Facility::Discovery => true,
@@ -95,7 +95,7 @@ fn may_share(service: Facility) -> bool {
     }
 }
 
-/// Everybody finds what it needs, on the right side.
+/// Checks that each required facility is provided, on the required side.
 fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     for (i, spec) in specs.iter().enumerate() {
         let sides = [
@@ -109,9 +109,9 @@ fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
                     continue;
                 }
                 let protocol = spec.name;
-                let nowhere = !wrong_side.iter().any(|s| offers(&s));
-                if *need == Facility::FailureDetection && nowhere {
-                    let what = format!("{protocol} has nothing to do: nothing detects failures");
+                let is_absent = !wrong_side.iter().any(|s| offers(&s));
+                if *need == Facility::FailureDetection && is_absent {
+                    let what = format!("{protocol} has no effect without a failure detector");
                     problems.push(PlanProblem::Doubtful { what });
                     continue;
                 }
@@ -124,8 +124,9 @@ fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Messages of members outside the view are held by GMS and counted by flow control when they are
-/// passed on (DECISIONS 7); the other way round they would be counted and then held.
+/// Checks that flow control is above GMS. GMS holds the messages of non-members, and flow control
+/// counts them when they are released. In the opposite order they would be counted while still
+/// held.
 fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(gms) = specs.iter().position(|s| s.provides.contains(&Facility::Membership)) else {
         return;
@@ -140,8 +141,8 @@ fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanPr
     }
 }
 
-/// A state must be cut into fragments and wait for credit like any other message; and the barrier is
-/// for those above it.
+/// Checks the position of state transfer. A state must be fragmented and flow-controlled like any
+/// other message, and BARRIER serves only the layers above it.
 fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::StateTransfer)) else {
         return;
@@ -161,8 +162,9 @@ fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Messages wait for credit where they are forwarded and ordered, so flow control is below; what asks
-/// for acknowledgements, cuts messages and keeps states sees those that are ordered.
+/// Checks the position of total order. Flow control must be below it, because messages wait for
+/// credit both when forwarded and when ordered. RSVP, fragmentation and state transfer must be
+/// above it, to see the ordered messages.
 fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::TotalOrder)) else {
         return;
@@ -178,10 +180,10 @@ fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     misplaced(&specs[..at], &upper, false);
 }
 
-/// A member's own address is told to the others, so it must be one that they can reach, and all
-/// addresses of a group are of one version of IP.
+/// Checks that the address which a member advertises is reachable by others, and that all addresses
+/// use the same IP version.
 fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    let (name, bind, told) = match plan.transport() {
+    let (name, bind, external) = match plan.transport() {
         Some(TransportConfig::Udp(c)) => {
             let group = c.mcast_addr.filter(|_| c.ip_mcast);
             check_group("UDP", group, problems);
@@ -200,11 +202,11 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let ip = host.addr().map(|at| at.ip());
         check_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
     }
-    let own = told.or(bind.as_ref().and_then(BindAddr::literal));
+    let own = external.or(bind.as_ref().and_then(BindAddr::literal));
     if let Some(addr) = own.filter(IpAddr::is_unspecified) {
         let what = format!(
-            "{name}.bind_addr={addr}: members tell it to each other, so it must be the address of \
-             one interface"
+            "{name}.bind_addr={addr}: the address is advertised to other members, so it must be \
+             that of a specific interface"
         );
         problems.push(PlanProblem::BadSetting { what });
     }
@@ -213,14 +215,15 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 fn check_group(protocol: &str, group: Option<IpAddr>, problems: &mut Vec<PlanProblem>) {
     if let Some(addr) = group.filter(|g| !g.is_multicast()) {
         let what = format!(
-            "{protocol}.mcast_addr={addr}: not a multicast address; use one of 239.0.0.0/8, or a \
-             protocol that needs none"
+            "{protocol}.mcast_addr={addr}: not a multicast address; use one in 239.0.0.0/8, or a \
+             protocol without multicast"
         );
         problems.push(PlanProblem::BadSetting { what });
     }
 }
 
-/// A rule that has to be looked up first is checked by the driver.
+/// Checks that two addresses have the same IP version. The driver checks a `bind_addr` that has to
+/// be resolved first.
 fn check_version(
     transport: &str,
     bind: Option<&BindAddr>,
@@ -231,8 +234,8 @@ fn check_version(
     let (Some(own), Some(other)) = (bind.and_then(BindAddr::literal), other) else { return };
     if own.is_ipv4() != other.is_ipv4() {
         let what = format!(
-            "{transport}.bind_addr={own} and {attribute}={other}: members of a group use one \
-             version of IP, both IPv4 or both IPv6"
+            "{transport}.bind_addr={own} and {attribute}={other}: all members of a group must use \
+             one version of IP, either IPv4 or IPv6"
         );
         problems.push(PlanProblem::BadSetting { what });
     }
@@ -245,8 +248,8 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             let credits = value::<ByteSize>(plan, fc, "max_credits").map(|b| b.0);
             if let Some(max) = credits.filter(|max| frag_size >= *max) {
                 let what = format!(
-                    "FRAG2.frag_size={frag_size} is not below {fc}.max_credits={max}: every \
-                     fragment waits for the credit of the one before"
+                    "FRAG2.frag_size={frag_size} is not below {fc}.max_credits={max}: each \
+                     fragment must wait for the previous one's credit"
                 );
                 problems.push(PlanProblem::Doubtful { what });
             }
@@ -264,16 +267,19 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let what = format!("UDP.max_size={max_size}: a datagram holds at most {limit} bytes");
         problems.push(PlanProblem::BadSetting { what });
     }
-    if let Some(most) = transport.frame_limit().filter(|most| !udp && max_size > *most) {
+    if let Some(max_frame) =
+        transport.frame_limit().filter(|max_frame| !udp && max_size > *max_frame)
+    {
         let what = format!(
-            "TCP.max_size={max_size}: max_length and send_queue_bytes let no frame above {most} bytes pass"
+            "TCP.max_size={max_size}: max_length and send_queue_bytes limit frames to {max_frame} bytes"
         );
         problems.push(PlanProblem::BadSetting { what });
     }
-    let uncut = plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != "FRAG2");
-    for name in uncut.filter(|name| udp && ["LOCK", "COUNTER"].contains(name)) {
+    let unfragmented =
+        plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != "FRAG2");
+    for name in unfragmented.filter(|name| udp && ["LOCK", "COUNTER"].contains(name)) {
         let what = format!(
-            "no FRAG2 below {name}: it stands still when all its names together fit no datagram"
+            "no FRAG2 below {name}: it stalls if all its names together do not fit in a datagram"
         );
         problems.push(PlanProblem::Doubtful { what });
     }
@@ -288,7 +294,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         }
         Some(size) if size + HEADROOM > max_size => {
             let what = format!(
-                "FRAG2.frag_size={size} leaves no room for headers in frames of max_size={max_size}"
+                "FRAG2.frag_size={size} leaves no space for headers in frames of max_size={max_size}"
             );
             problems.push(PlanProblem::Doubtful { what });
         }
@@ -302,13 +308,13 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// MERGE3 must know whether a multicast reaches members of other views.
+/// Checks that MERGE3 relies on multicast only if that reaches members of other views.
 pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let Some(transport) = plan.transport() else { return };
     let multicast = value::<bool>(plan, "MERGE3", "multicast");
     if multicast == Some(true) && !transport.multicasts() {
         let what = format!(
-            "MERGE3.multicast=true, but {} multicasts only to members of the own view: partitions \
+            "MERGE3.multicast=true, but {} multicasts only within the current view: partitions \
              would not find each other; set it to false",
             transport.name()
         );
@@ -316,92 +322,96 @@ pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>)
     }
 }
 
-/// Settings that another one overrides are no error: JGroups' files have them.
+/// Reports attributes that another attribute overrides. They are only warnings, because JGroups'
+/// own files contain such combinations.
 pub(super) fn overrides(protocol: &str, overridden: Vec<String>, problems: &mut Vec<PlanProblem>) {
     let doubtful = |what| PlanProblem::Doubtful { what: format!("{protocol}: {what}") };
     problems.extend(overridden.into_iter().map(doubtful));
 }
 
-/// NAKACK4 and UNICAST4: windows that bound what is sent need a size, and what they make needless is
-/// a mistake that JGroups forgives.
+/// Checks NAKACK4 and UNICAST4. Their windows need a capacity. Protocols that the windows make
+/// redundant are only warnings, because JGroups accepts them.
 fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     for protocol in ["NAKACK4", "UNICAST4"] {
         let Some(capacity) = value::<u32>(plan, protocol, "capacity") else { continue };
         let threshold = value::<u32>(plan, protocol, "ack_threshold").unwrap_or_default();
         if capacity == 0 {
-            let what = format!("{protocol}.capacity=0: nothing could ever be sent");
+            let what = format!("{protocol}.capacity=0: no message could be sent");
             problems.push(PlanProblem::BadSetting { what });
         } else if threshold > capacity {
             let what = format!(
                 "{protocol}.ack_threshold={threshold} is above {protocol}.capacity={capacity}: \
-                 acknowledgements leave once per xmit_interval only"
+                 acknowledgements are sent only once per xmit_interval"
             );
             problems.push(PlanProblem::Doubtful { what });
         }
     }
     if plan.find("NAKACK4").is_some() && plan.find("STABLE").is_some() {
         let what =
-            "STABLE has no effect above NAKACK4, which drops what is acknowledged: remove it";
+            "STABLE has no effect above NAKACK4, which purges acknowledged messages; remove it";
         problems.push(PlanProblem::Doubtful { what: what.into() });
     }
     if value::<bool>(plan, "NAKACK4", "dynamic_buffers") == Some(true) && plan.find("MFC").is_none()
     {
-        let what = "NAKACK4.dynamic_buffers=true without MFC: nothing bounds what is sent";
+        let what = "NAKACK4.dynamic_buffers=true without MFC: the send window is unbounded";
         problems.push(PlanProblem::Doubtful { what: what.into() });
     }
 }
 
 fn check_times(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    // A heartbeat in every turn would be a turn for every heartbeat.
+    // With a zero interval, every turn would send a heartbeat and every heartbeat would cause a
+    // turn.
     if value::<Duration>(plan, "FD_ALL3", "interval") == Some(Duration::ZERO) {
-        let what = "FD_ALL3.interval=0: heartbeats without a pause".into();
+        let what = "FD_ALL3.interval=0: heartbeats would be sent continuously".into();
         problems.push(PlanProblem::BadSetting { what });
     }
-    // The joiner waits for discovery twice as long as for an answer, then it takes it for over.
-    let answer = value::<Duration>(plan, "GMS", "join_timeout");
+    // A joining member waits for discovery for at most twice `join_timeout`, then considers it
+    // finished.
+    let join_timeout = value::<Duration>(plan, "GMS", "join_timeout");
     for discovery in plan.protocols.iter().map(ProtocolConfig::name) {
         let wait = value::<Duration>(plan, discovery, "join_wait");
-        let (Some(wait), Some(answer)) = (wait, answer) else { continue };
-        if wait > answer * 2 {
-            let (wait, answer) = (wait.show(), answer.show());
+        let (Some(wait), Some(join_timeout)) = (wait, join_timeout) else { continue };
+        if wait > join_timeout * 2 {
+            let (wait, join_timeout) = (wait.show(), join_timeout.show());
             let what = format!(
-                "{discovery}.join_wait={wait} is more than twice GMS.join_timeout={answer}: joiners \
-                 would not wait for the answers that discovery collects; set both alike"
+                "{discovery}.join_wait={wait} is more than twice GMS.join_timeout={join_timeout}: \
+                 joining members would not wait for discovery responses; make them equal"
             );
             problems.push(PlanProblem::BadSetting { what });
         }
     }
     let pairs = [
-        ("FD_ALL3", "timeout", "interval", "members that live are suspected between heartbeats"),
-        ("MERGE3", "max_interval", "min_interval", "the longest interval is below the shortest"),
-        ("FD_SOCK2", "suspect_msg_interval", "connect_timeout", "attempts overlap"),
+        ("FD_ALL3", "timeout", "interval", "live members are suspected between heartbeats"),
+        ("MERGE3", "max_interval", "min_interval", "the range of intervals is empty"),
+        ("FD_SOCK2", "suspect_msg_interval", "connect_timeout", "connection attempts overlap"),
     ];
-    for (protocol, longer, shorter, why) in pairs {
+    for (protocol, longer, shorter, consequence) in pairs {
         let long = value::<Duration>(plan, protocol, longer);
         let short = value::<Duration>(plan, protocol, shorter);
         let (Some(long), Some(short)) = (long, short) else { continue };
         if long < short {
             let (long, short) = (long.show(), short.show());
-            let what =
-                format!("{protocol}.{longer}={long} is below {protocol}.{shorter}={short}: {why}");
+            let what = format!(
+                "{protocol}.{longer}={long} is below {protocol}.{shorter}={short}: {consequence}"
+            );
             problems.push(PlanProblem::BadSetting { what });
         }
     }
 }
 
-/// What cannot be guessed must be given: with a quorum that is too small two groups that start apart
-/// would both be primary.
+/// Checks PRIMARY. The quorum has no default: if it were too small, two groups that start
+/// separately could both become primary.
 pub(super) fn primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let Some(quorum) = value::<u32>(plan, "PRIMARY", "quorum") else { return };
     if quorum == 0 {
-        let what = "PRIMARY.quorum is not set: give the number of members that the first primary \
-                    view must have, more than half of all that are ever started (2 of 3, 3 of 5)";
+        let what = "PRIMARY.quorum is not set: set it to the minimum size of the first primary \
+                    view, a majority of all members that are ever started (2 of 3, 3 of 5)";
         problems.push(PlanProblem::BadSetting { what: what.into() });
     }
     let lease = value::<Duration>(plan, "PRIMARY", "lease");
     if let Some(lease) = lease.filter(|l| *l < SHORTEST_LEASE) {
         let what = format!(
-            "PRIMARY.lease={} is below {}: members would lose their trust between two beats",
+            "PRIMARY.lease={} is below {}: leases would expire between heartbeats",
             lease.show(),
             SHORTEST_LEASE.show()
         );
@@ -409,17 +419,18 @@ pub(super) fn primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Views are installed together only where members keep what the others may lack.
+/// Checks that members retain delivered messages, which view synchrony needs for retransmission.
 pub(super) fn synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let wanted = value::<bool>(plan, "GMS", "view_synchrony") == Some(true);
     if wanted && plan.capabilities() & capabilities::VIEW_SYNCHRONY == 0 {
-        let what = "GMS.view_synchrony=true needs NAKACK2 with discard_delivered_msgs=false: members \
-                    give each other what they lack";
+        let what = "GMS.view_synchrony=true needs NAKACK2 with discard_delivered_msgs=false: \
+                    members must retain messages to retransmit them to each other";
         problems.push(PlanProblem::BadSetting { what: what.into() });
     }
 }
 
-/// An attribute's value, if the plan has the protocol and the protocol has the attribute.
+/// Returns the value of an attribute, if the plan has the protocol and the protocol has the
+/// attribute.
 fn value<T: AttrValue>(plan: &StackPlan, protocol: &str, attribute: &str) -> Option<T> {
     T::parse(&plan.get(protocol, attribute).ok()?)
 }

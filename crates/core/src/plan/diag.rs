@@ -1,5 +1,5 @@
-//! The settings of the diagnostics handler, which answers JGroups' Probe and `rgroups probe`. It is
-//! a part of the transport: its attributes are the transport's, with `diag.` in front.
+//! The settings of the diagnostics handler, which responds to JGroups' Probe and `rgroups probe`.
+//! They are attributes of the transport, with the prefix `diag.`.
 
 use crate::attributes;
 use crate::types::attributes::AttrValue;
@@ -7,42 +7,43 @@ use alloc::string::String;
 use core::fmt;
 use core::net::IpAddr;
 
-/// What comes before the names of these attributes.
+/// The prefix of these attribute names.
 pub const PREFIX: &str = "diag.";
 
 attributes! {
-    /// Answers questions about this member (JGroups `DiagnosticsHandler`).
+    /// Responds to diagnostics requests about this member (JGroups `DiagnosticsHandler`).
     pub struct DiagConfig for "diag" {
-        /// Whether questions are answered. Default false. Whoever can reach the port can read
-        /// everything that protocols report, unless a passcode is set.
+        /// Whether to respond to requests. Default false. Unless a passcode is set, any host that
+        /// can reach the port can read everything that the protocols report.
         enabled: bool = false,
-        /// Answer datagrams to the multicast group. Default true.
+        /// Whether to respond to datagrams sent to the multicast group. Default true.
         enable_udp: bool = true,
-        /// Answer over TCP. Default false.
+        /// Whether to respond over TCP. Default false.
         enable_tcp: bool = false,
         /// The multicast group. Default 224.0.75.75, or ff0e::0:75:75 for members with an IPv6
         /// address.
         mcast_addr: Option<IpAddr> = None,
-        /// The port of the group, and the first one tried for TCP. Default 7500.
+        /// The port of the multicast group, and the first port tried for TCP. Default 7500.
         port: u16 = 7500,
-        /// How many further ports are tried for TCP. Default 50.
+        /// The number of further ports to try for TCP. Default 50.
         port_range: u16 = 50,
         /// The local address for TCP. Default none: the address that the transport is bound to.
         bind_addr: Option<IpAddr> = None,
-        /// Names of the interfaces on which the group is joined, separated by commas. Default none:
-        /// only the interface that the transport is bound to, where JGroups takes all there are.
+        /// The comma-separated names of the interfaces on which to join the multicast group.
+        /// Default none: only the interface that the transport is bound to, whereas JGroups uses
+        /// all interfaces.
         bind_interfaces: String = String::new(),
-        /// Requests must prove that they know this word. Default none.
+        /// A shared secret that requests must prove knowledge of. Default none.
         passcode: Option<Secret> = None,
     }
 }
 
-/// Text that is never shown.
+/// A string that is redacted when formatted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The text, for whoever must compare it.
+    /// Returns the secret text.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0

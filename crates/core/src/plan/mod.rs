@@ -1,8 +1,11 @@
-//! Which protocols a stack has, bottom first, and how each is configured.
+//! Stack plans: the protocols of a stack, bottom first, with their configurations.
 //!
-//! A plan is data: it can be changed by JGroups' names ([`StackPlan::set`]), checked
-//! ([`StackPlan::validate`], all problems at once) and built. The entry layer is no protocol of the
-//! plan: every group's stack has it on top. Its settings go by the name ADMISSION.
+//! A plan is plain data. It can be modified by JGroups attribute names ([`StackPlan::set`]),
+//! validated ([`StackPlan::validate`], which reports all problems at once) and built.
+//!
+//! The admission layer and the RPC correlator are not listed in a plan; they are added on top of
+//! every stack that has membership. The settings of the admission layer use the protocol name
+//! ADMISSION.
 
 mod checks;
 mod config;
@@ -34,36 +37,36 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// A stack to be built.
+/// The description of a stack.
 #[derive(Clone, Debug, Default)]
 pub struct StackPlan {
     /// The protocols, bottom first.
     pub protocols: Vec<ProtocolConfig>,
-    /// The settings of the entry layer, which is on top of every group's stack.
-    pub entry: AdmissionConfig,
+    /// The settings of the admission layer, which is added above the protocols.
+    pub admission: AdmissionConfig,
     /// The settings of the diagnostics handler. They are attributes of the transport, named
     /// `diag.enabled` and so on.
     pub diag: DiagConfig,
     /// The wire format. Default: that of JGroups 5.5.
     pub wire: crate::wire::Context,
-    /// Changes that could not be made, reported by [`StackPlan::validate`] with the rest.
-    mistakes: Vec<PlanProblem>,
+    /// Modifications that failed. [`StackPlan::validate`] reports them with the other problems.
+    failed_edits: Vec<PlanProblem>,
 }
 
 impl StackPlan {
-    /// A plan of these protocols, bottom first.
+    /// Creates a plan of these protocols, bottom first.
     #[must_use]
     pub fn new(protocols: impl IntoIterator<Item = ProtocolConfig>) -> Self {
         Self { protocols: protocols.into_iter().collect(), ..Self::default() }
     }
 
-    /// The configuration of a protocol by its name; case does not matter.
+    /// Returns the configuration of a protocol. The name is case-insensitive.
     #[must_use]
     pub fn find(&self, protocol: &str) -> Option<&ProtocolConfig> {
         self.protocols.iter().find(|p| p.name().eq_ignore_ascii_case(protocol))
     }
 
-    /// The same, to be changed.
+    /// Like [`StackPlan::find`], but returns a mutable reference.
     pub fn find_mut(&mut self, protocol: &str) -> Option<&mut ProtocolConfig> {
         self.protocols.iter_mut().find(|p| p.name().eq_ignore_ascii_case(protocol))
     }
@@ -88,29 +91,30 @@ impl StackPlan {
             .filter_map(|p| p.provider().and_then(|d| Some((p.build().spec().id?, d))))
     }
 
-    /// The configuration of the transport, if the plan has one.
+    /// Returns the configuration of the transport, if the plan has one.
     #[must_use]
     pub fn transport(&self) -> Option<TransportConfig> {
         self.protocols.iter().find_map(ProtocolConfig::transport)
     }
 
-    /// The settings of a protocol, or of the entry layer, by its name; case does not matter.
+    /// Returns the settings of a protocol or of the admission layer. The name is case-insensitive.
     #[must_use]
     pub fn settings(&self, protocol: &str) -> Option<&dyn Attributes> {
-        if protocol.eq_ignore_ascii_case(self.entry.protocol()) {
-            return Some(&self.entry);
+        if protocol.eq_ignore_ascii_case(self.admission.protocol()) {
+            return Some(&self.admission);
         }
         Some(&**self.find(protocol)?)
     }
 
-    /// The name of an attribute of the diagnostics handler, if it is one of the transport that is
-    /// meant.
+    /// Returns the attribute name without its prefix, if `protocol` is the transport and
+    /// `attribute` belongs to the diagnostics handler.
     fn diag_attribute<'a>(&self, protocol: &str, attribute: &'a str) -> Option<&'a str> {
         let transport = self.find(protocol).is_some_and(|p| p.transport().is_some());
         attribute.strip_prefix(DIAG_PREFIX).filter(|_| transport)
     }
 
-    /// What a member with this stack can do beyond JGroups, as its identity says (see [`crate::types::capabilities`]).
+    /// Returns the capability bits for the UUID of a member with this stack; see
+    /// [`crate::types::capabilities`].
     #[must_use]
     pub fn capabilities(&self) -> u32 {
         let all = self.protocols.iter().fold(0, |all, p| all | p.capabilities());
@@ -121,7 +125,7 @@ impl StackPlan {
         if wanted && able { all | capabilities::VIEW_SYNCHRONY } else { all }
     }
 
-    /// The value of an attribute, as text.
+    /// Returns the value of an attribute as text.
     pub fn get(&self, protocol: &str, attribute: &str) -> Result<String, PlanProblem> {
         if let Some(name) = self.diag_attribute(protocol, attribute) {
             let value = self.diag.show(name);
@@ -143,76 +147,80 @@ impl StackPlan {
             return set.map_err(|error| PlanProblem::Attribute { protocol, error });
         }
         let missing = self.no_such(protocol);
-        let settings: &mut dyn Attributes = if protocol.eq_ignore_ascii_case(self.entry.protocol())
-        {
-            &mut self.entry
-        } else {
-            &mut **self.find_mut(protocol).ok_or(missing)?
-        };
+        let settings: &mut dyn Attributes =
+            if protocol.eq_ignore_ascii_case(self.admission.protocol()) {
+                &mut self.admission
+            } else {
+                &mut **self.find_mut(protocol).ok_or(missing)?
+            };
         let protocol = settings.protocol();
         settings.set(attribute, value).map_err(|error| PlanProblem::Attribute { protocol, error })
     }
 
-    /// With this attribute set; a mistake is reported by [`StackPlan::validate`].
+    /// Sets an attribute. An error is reported later by [`StackPlan::validate`].
     #[must_use]
     pub fn with(mut self, protocol: &str, attribute: &str, value: &str) -> Self {
         if let Err(problem) = self.set(protocol, attribute, value) {
-            self.mistakes.push(problem);
+            self.failed_edits.push(problem);
         }
         self
     }
 
-    /// With this configuration in the place of the one of the same protocol.
+    /// Replaces the configuration of the protocol with the same name.
     #[must_use]
     pub fn replace(mut self, config: impl Into<ProtocolConfig>) -> Self {
         let config = config.into();
         match self.find_mut(config.name()) {
             Some(old) => *old = config,
-            None => self.mistakes.push(self.no_such(config.name())),
+            None => self.failed_edits.push(self.no_such(config.name())),
         }
         self
     }
 
-    /// Without this protocol.
+    /// Removes a protocol.
     #[must_use]
     pub fn without(mut self, protocol: &str) -> Self {
         match self.position(protocol) {
             Some(i) => drop(self.protocols.remove(i)),
-            None => self.mistakes.push(self.no_such(protocol)),
+            None => self.failed_edits.push(self.no_such(protocol)),
         }
         self
     }
 
-    /// With `config` directly above `protocol`.
+    /// Inserts `config` directly above `protocol`.
     #[must_use]
     pub fn insert_above(mut self, protocol: &str, config: impl Into<ProtocolConfig>) -> Self {
         match self.position(protocol) {
             Some(i) => self.protocols.insert(i + 1, config.into()),
-            None => self.mistakes.push(self.no_such(protocol)),
+            None => self.failed_edits.push(self.no_such(protocol)),
         }
         self
     }
 
-    /// With `config` directly below `protocol`.
+    /// Inserts `config` directly below `protocol`.
     #[must_use]
     pub fn insert_below(mut self, protocol: &str, config: impl Into<ProtocolConfig>) -> Self {
         match self.position(protocol) {
             Some(i) => self.protocols.insert(i, config.into()),
-            None => self.mistakes.push(self.no_such(protocol)),
+            None => self.failed_edits.push(self.no_such(protocol)),
         }
         self
     }
 
-    /// Everything that is wrong or doubtful, at once.
+    /// Returns all errors and warnings.
     #[must_use]
     pub fn validate(&self) -> Vec<PlanProblem> {
-        let mut problems = self.mistakes.clone();
+        let mut problems = self.failed_edits.clone();
         checks::check(self, &mut problems);
         problems
     }
 
-    /// The protocols, bottom first, with the entry layer on top of a group's stack. Warnings do
-    /// not prevent it.
+    /// Builds the layers, bottom first. A stack with membership also gets the admission layer and
+    /// the RPC correlator on top.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors found by [`StackPlan::validate`]. Warnings do not prevent the build.
     pub fn build(&self) -> Result<Vec<Box<dyn Protocol>>, Vec<PlanProblem>> {
         let errors: Vec<PlanProblem> =
             self.validate().into_iter().filter(|p| !p.is_warning()).collect();
@@ -221,16 +229,16 @@ impl StackPlan {
         }
         let mut layers: Vec<Box<dyn Protocol>> =
             self.protocols.iter().map(|p| self.completed(p).build()).collect();
-        // Without membership there is no view to send into: the plan's own top layer takes the
-        // commands of the application.
+        // Without membership there is no view to send to, and the plan's top layer receives the
+        // application's commands.
         if layers.iter().any(|l| l.spec().provides.contains(&Facility::Membership)) {
-            layers.push(Box::new(Admission::new(self.entry.clone())));
+            layers.push(Box::new(Admission::new(self.admission.clone())));
             layers.push(Box::new(Correlator::default()));
         }
         Ok(layers)
     }
 
-    /// With what follows from the configuration of other protocols.
+    /// Returns `config` with the defaults that depend on other protocols filled in.
     fn completed(&self, config: &ProtocolConfig) -> ProtocolConfig {
         match config.get::<Nakack2Config>() {
             Some(c) if c.own_limit.0 == 0 => {
@@ -241,8 +249,9 @@ impl StackPlan {
         }
     }
 
-    /// What may be multicast before some of it must be stable: one round that is complete, one that
-    /// is not, one that was lost, and what is on its way. 0 if there are no rounds by volume.
+    /// Returns the limit on this member's unstable multicasts, in bytes. It covers three STABLE
+    /// rounds (one complete, one in progress and one lost) and the data in flight. Returns 0, for
+    /// no limit, if rounds are not triggered by volume.
     fn own_limit(&self) -> u64 {
         let round = self.config::<StableConfig>().map_or(0, |c| c.max_bytes.0);
         let credits = self.config::<MfcConfig>().map_or(0, |c| c.max_credits.0);

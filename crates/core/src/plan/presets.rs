@@ -1,7 +1,8 @@
-//! Ready plans: JGroups 5.5.6's udp.xml and tcp.xml (DECISIONS 4), the same with windows in place of
-//! credits (udp-new.xml, tcp-new.xml), and all members in one process. Values that the files do not
-//! state are the protocols' defaults. RSVP is on top of all of them, as it says nothing unless it is
-//! used.
+//! Preset plans: JGroups 5.5.6's udp.xml and tcp.xml, their variants with bounded windows instead
+//! of credits (udp-new.xml, tcp-new.xml), and an in-process stack.
+//!
+//! Attributes that the files omit have the protocols' defaults. Every preset includes RSVP, which
+//! causes no traffic unless it is used.
 
 use super::{ProtocolConfig, StackPlan};
 use crate::Endpoint;
@@ -26,15 +27,15 @@ const fn ms(n: u64) -> Duration {
 }
 
 impl StackPlan {
-    /// Datagrams and IP multicast: JGroups' udp.xml.
+    /// Returns the UDP stack with IP multicast (JGroups' udp.xml).
     #[must_use]
     pub fn udp() -> Self {
         let discovery = PingConfig { join_wait: Values::UDP.join_timeout, ..PingConfig::default() };
         Values::UDP.over(UdpConfig::default(), discovery)
     }
 
-    /// As [`StackPlan::udp`], with NAKACK4 and UNICAST4, whose windows stand in for STABLE and flow
-    /// control: JGroups' udp-new.xml.
+    /// Like [`StackPlan::udp`], but with NAKACK4 and UNICAST4, whose windows replace STABLE and
+    /// flow control (JGroups' udp-new.xml).
     #[must_use]
     pub fn udp_new() -> Self {
         let new = Values::UDP_NEW;
@@ -42,20 +43,20 @@ impl StackPlan {
         new.over(UdpConfig::default(), discovery)
     }
 
-    /// Streams, members found by asking `initial_hosts`: JGroups' tcp.xml.
+    /// Returns the TCP stack, which discovers members through `initial_hosts` (JGroups' tcp.xml).
     #[must_use]
     pub fn tcp(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
         Values::TCP.over_tcp(initial_hosts)
     }
 
-    /// As [`StackPlan::tcp`], with NAKACK4 and UNICAST4, whose windows stand in for STABLE and flow
-    /// control: JGroups' tcp-new.xml.
+    /// Like [`StackPlan::tcp`], but with NAKACK4 and UNICAST4, whose windows replace STABLE and
+    /// flow control (JGroups' tcp-new.xml).
     #[must_use]
     pub fn tcp_new(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
         Values::TCP_NEW.over_tcp(initial_hosts)
     }
 
-    /// Streams, members found by multicast: as [`StackPlan::tcp`], with MPING for discovery.
+    /// Like [`StackPlan::tcp`], but discovers members by multicast (MPING).
     #[must_use]
     pub fn tcp_mping() -> Self {
         let join_wait = Values::TCP.join_timeout;
@@ -63,8 +64,8 @@ impl StackPlan {
         Values::TCP.over(TcpConfig::default(), discovery)
     }
 
-    /// All members in one process: as [`StackPlan::udp`], on a hub instead of a network, and
-    /// without FD_SOCK2, since a hub has no connections that could break.
+    /// Returns the stack for members in one process. It is like [`StackPlan::udp`], but uses a hub
+    /// instead of a network, and omits FD_SOCK2 because a hub has no connections.
     #[must_use]
     pub fn in_process() -> Self {
         let join_wait = Values::UDP.join_timeout;
@@ -74,12 +75,12 @@ impl StackPlan {
     }
 }
 
-/// In what the files differ above discovery (WIRE §36).
+/// The values in which JGroups' stack files differ above discovery.
 struct Values {
-    /// Whether one packet reaches members of other views too (MERGE3), and everybody that misses
+    /// Whether one packet also reaches members of other views (MERGE3), and all members that miss
     /// the same message (NAKACK2).
     multicast: bool,
-    /// GMS.join_timeout, which is also how long discovery waits.
+    /// GMS.join_timeout, which is also the duration of discovery.
     join_timeout: Duration,
     /// FD_ALL3.interval.
     heartbeat: Duration,
@@ -88,9 +89,9 @@ struct Values {
     bound: Bound,
 }
 
-/// What bounds the messages on their way.
+/// The mechanism that bounds the messages in flight.
 enum Bound {
-    /// MFC.max_credits and UFC.max_credits, in bytes; STABLE empties the windows.
+    /// MFC.max_credits and UFC.max_credits, in bytes. STABLE purges the windows.
     Credits(u64),
     /// NAKACK4.capacity, in messages; UNICAST4 has its default.
     Windows(u32),
@@ -120,7 +121,7 @@ impl Values {
 
     /// STABLE.max_bytes, in bytes.
     const STABLE_BYTES: u64 = 4_000_000;
-    /// GMS.max_held_bytes where there are no credits, in bytes.
+    /// GMS.max_held_bytes in stacks without credits, in bytes.
     const HELD_BYTES: u64 = 4_000_000;
 
     fn over(

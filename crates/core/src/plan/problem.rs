@@ -1,94 +1,94 @@
-//! What can be wrong with a plan, in words that name the fix.
+//! The errors and warnings that plan validation reports.
 
 use crate::Facility;
 use crate::types::attributes::{AttrError, Attributes, nearest};
 use alloc::string::String;
 use core::fmt;
 
-/// Something wrong or doubtful about a plan.
+/// An error in a plan, or a warning about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PlanProblem {
     /// The plan has no protocol of this name.
     NoSuchProtocol {
-        /// What was named.
+        /// The requested name.
         name: String,
-        /// The nearest name in the plan.
+        /// The most similar name in the plan, if any is close.
         nearest: Option<&'static str>,
     },
-    /// An attribute does not exist or cannot have this value.
+    /// An attribute does not exist, or its value is invalid.
     Attribute {
-        /// Whose.
+        /// The protocol.
         protocol: &'static str,
-        /// What is wrong.
+        /// The error.
         error: AttrError,
     },
     /// The plan has no transport at its bottom.
     NoTransport,
-    /// More layers than a stack can have.
+    /// The plan has more protocols than a stack supports.
     TooManyLayers(usize),
-    /// The same protocol twice.
+    /// A protocol occurs twice.
     Duplicate {
-        /// Which.
+        /// The protocol.
         protocol: &'static str,
     },
-    /// Two protocols that do the same.
+    /// Two protocols provide the same facility.
     Rivals {
-        /// What both do.
+        /// The facility.
         service: Facility,
-        /// The lower one.
+        /// The lower protocol.
         first: &'static str,
-        /// The upper one.
+        /// The upper protocol.
         second: &'static str,
     },
-    /// Two protocols whose headers could not be told apart.
+    /// Two protocols use the same header id.
     SameHeaderId {
-        /// The id.
+        /// The header id.
         id: i16,
-        /// The lower one.
+        /// The lower protocol.
         first: &'static str,
-        /// The upper one.
+        /// The upper protocol.
         second: &'static str,
     },
-    /// A protocol needs something that nobody offers.
+    /// A protocol requires a facility that no protocol provides.
     Missing {
-        /// Who needs it.
+        /// The protocol that requires it.
         protocol: &'static str,
-        /// What.
+        /// The facility.
         service: Facility,
-        /// Whether it is needed below (or else above).
+        /// Whether it is required below the protocol, rather than above.
         below: bool,
     },
-    /// A protocol needs something that is there, but on the wrong side of it.
+    /// Two protocols are in the wrong order.
     WrongOrder {
-        /// Who needs it.
+        /// The protocol that has the requirement.
         protocol: &'static str,
-        /// Who offers it.
+        /// The protocol that is on the wrong side of it.
         other: &'static str,
-        /// Whether it is needed below (or else above).
+        /// Whether `other` must be below `protocol`, rather than above.
         below: bool,
     },
-    /// The custom protocol calls itself otherwise than the plan.
+    /// The name in a custom protocol's [`Spec`](crate::Spec) differs from its name in the plan.
     NameDiffers {
-        /// In the plan.
+        /// The name in the plan.
         plan: &'static str,
-        /// In its spec.
+        /// The name in the spec.
         spec: &'static str,
     },
-    /// A value, or two that do not fit together.
+    /// A value is invalid, or two values conflict.
     BadSetting {
-        /// What is wrong and how to mend it, in one sentence.
+        /// One sentence that describes the problem and its fix.
         what: String,
     },
-    /// It works, but hardly as meant.
+    /// A warning: the configuration works, but probably not as intended.
     Doubtful {
-        /// What, in one sentence.
+        /// One sentence that describes the problem.
         what: String,
     },
 }
 
 impl PlanProblem {
-    /// Whether the stack can be built nevertheless.
+    /// Returns whether the stack can be built despite this problem.
     #[must_use]
     pub fn is_warning(&self) -> bool {
         matches!(self, PlanProblem::Doubtful { .. })
@@ -123,7 +123,7 @@ impl fmt::Display for PlanProblem {
                 write!(f, "the lowest protocol must be a transport: UDP, TCP or SHARED_LOOPBACK")
             }
             PlanProblem::TooManyLayers(n) => {
-                write!(f, "{n} protocols are more than a stack can have (254)")
+                write!(f, "too many protocols: {n} (the maximum is 253)")
             }
             PlanProblem::Duplicate { protocol } => write!(f, "{protocol} is in the stack twice"),
             PlanProblem::Rivals { service, first, second } => {
@@ -143,7 +143,7 @@ impl fmt::Display for PlanProblem {
                 write!(f, "{other} must be {} {protocol}", side(below))
             }
             PlanProblem::NameDiffers { plan, spec } => {
-                write!(f, "the protocol named {plan} in the plan calls itself {spec}")
+                write!(f, "protocol {plan} has a different name in its spec: {spec}")
             }
             PlanProblem::BadSetting { what } | PlanProblem::Doubtful { what } => f.write_str(what),
         }

@@ -12,11 +12,11 @@ use alloc::string::ToString;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A protocol that is nothing but a spec.
+/// A protocol that has only a spec.
 #[derive(Debug)]
-struct Paper(Spec);
+struct SpecOnly(Spec);
 
-impl Protocol for Paper {
+impl Protocol for SpecOnly {
     fn spec(&self) -> Spec {
         self.0
     }
@@ -33,15 +33,15 @@ const PLAIN: Spec = Spec {
         events: false,
         consumed: false,
         end_turn: false,
-        patient_timers: false,
+        deferrable_timers: false,
     },
     provides: &[],
     needs_below: &[],
     needs_above: &[],
 };
 
-fn paper(spec: Spec) -> ProtocolConfig {
-    ProtocolConfig::custom(spec.name, move || Paper(spec))
+fn spec_only(spec: Spec) -> ProtocolConfig {
+    ProtocolConfig::custom(spec.name, move || SpecOnly(spec))
 }
 
 fn bottom() -> ProtocolConfig {
@@ -57,7 +57,7 @@ fn errors(plan: &StackPlan) -> Vec<PlanProblem> {
 }
 
 #[test]
-fn settings_that_another_one_overrides_are_noted() {
+fn overridden_settings_are_reported() {
     let mut plan = StackPlan::in_process();
     plan.set("MFC", "min_credits", "500000").expect("known");
     plan.set("MFC", "min_threshold", "0.5").expect("known");
@@ -67,7 +67,7 @@ fn settings_that_another_one_overrides_are_noted() {
 }
 
 #[test]
-fn the_presets_are_sound() {
+fn presets_are_valid() {
     let host: SocketAddr = ([127, 0, 0, 1], 7800).into();
     let new = [StackPlan::udp_new(), StackPlan::tcp_new([host])];
     let old = [StackPlan::udp(), StackPlan::tcp([host]), StackPlan::in_process()];
@@ -78,7 +78,7 @@ fn the_presets_are_sound() {
 }
 
 #[test]
-fn the_presets_have_the_values_of_the_files_of_jgroups() {
+fn presets_match_the_jgroups_files() {
     let host: SocketAddr = ([127, 0, 0, 1], 7800).into();
     let (udp, tcp) = (StackPlan::udp(), StackPlan::tcp([host]));
     let values = [
@@ -128,7 +128,7 @@ fn the_new_presets_have_windows_in_place_of_credits() {
 }
 
 #[test]
-fn what_makes_no_sense_beside_windows_is_said() {
+fn settings_that_conflict_with_windows_are_reported() {
     let base = StackPlan::udp_new;
     assert_eq!(errors(&base().with("NAKACK4", "capacity", "0")).len(), 1);
     let doubtful = [
@@ -145,7 +145,7 @@ fn what_makes_no_sense_beside_windows_is_said() {
 }
 
 #[test]
-fn the_entry_layer_is_on_top_and_its_settings_go_by_its_name() {
+fn admission_layer_is_added_and_configurable() {
     let mut plan = StackPlan::in_process();
     plan.set("admission", "max_waiting", "7").unwrap();
     assert_eq!(plan.get("ADMISSION", "max_waiting").unwrap(), "7");
@@ -155,15 +155,15 @@ fn the_entry_layer_is_on_top_and_its_settings_go_by_its_name() {
 }
 
 #[test]
-fn fragments_as_large_as_the_credit_are_doubted_but_built() {
+fn frag_size_equal_to_max_credits_is_a_warning() {
     let plan = StackPlan::udp().with("MFC", "max_credits", "60000");
-    let doubts = |p: &PlanProblem| p.is_warning() && p.to_string().contains("MFC.max_credits");
-    assert!(plan.validate().iter().any(doubts));
+    let is_expected = |p: &PlanProblem| p.is_warning() && p.to_string().contains("MFC.max_credits");
+    assert!(plan.validate().iter().any(is_expected));
     assert!(plan.build().is_ok());
 }
 
 #[test]
-fn merge_detection_must_know_that_a_stream_transport_has_no_multicast() {
+fn merge3_multicast_over_tcp_is_an_error() {
     let plan = StackPlan::tcp(None::<SocketAddr>).with("MERGE3", "multicast", "true");
     assert_eq!(errors(&plan).len(), 1);
 }
@@ -180,7 +180,7 @@ fn attributes_are_read_and_set_by_name() {
 }
 
 #[test]
-fn a_slip_in_a_name_is_answered_with_the_nearest_one() {
+fn misspelled_name_gets_a_suggestion() {
     let mut plan = StackPlan::udp();
     let problem = plan.set("PNIG", "join_wait", "1s").unwrap_err();
     assert_eq!(problem.to_string(), "the stack has no protocol \"PNIG\"; did you mean PING?");
@@ -220,7 +220,7 @@ fn all_problems_are_reported_at_once() {
 }
 
 #[test]
-fn addresses_of_both_versions_of_ip_do_not_go_together() {
+fn mixed_ip_versions_are_reported() {
     let mixed = |plan: StackPlan| {
         let named = |p: &PlanProblem| p.to_string().contains("one version of IP");
         plan.validate().iter().filter(|p| named(p)).count()
@@ -244,7 +244,7 @@ fn the_bottom_must_be_a_transport() {
 }
 
 #[test]
-fn a_second_transport_is_a_rival() {
+fn second_transport_is_a_conflict() {
     let plan = StackPlan::new([bottom(), TcpConfig::default().into()]);
     let (first, second) = ("SHARED_LOOPBACK", "TCP");
     let rivals = PlanProblem::Rivals { service: Facility::Transport, first, second };
@@ -260,19 +260,19 @@ fn the_same_protocol_twice_is_reported() {
 }
 
 #[test]
-fn what_a_protocol_needs_must_be_there_and_on_the_right_side() {
-    let needy = Spec { needs_below: &[Facility::Stability], ..PLAIN };
-    let offer = Spec { name: "OFFER", provides: &[Facility::Stability], ..PLAIN };
+fn required_facility_must_be_on_the_right_side() {
+    let requirer = Spec { needs_below: &[Facility::Stability], ..PLAIN };
+    let provider = Spec { name: "OFFER", provides: &[Facility::Stability], ..PLAIN };
     let check = |ps: &[Spec]| {
-        let layers = ps.iter().map(|s| paper(*s));
+        let layers = ps.iter().map(|s| spec_only(*s));
         StackPlan::new(core::iter::once(bottom()).chain(layers)).validate()
     };
     let service = Facility::Stability;
     let missing = PlanProblem::Missing { protocol: "PAPER", service, below: true };
-    assert_eq!(check(&[needy]), [missing]);
+    assert_eq!(check(&[requirer]), [missing]);
     let order = PlanProblem::WrongOrder { protocol: "PAPER", other: "OFFER", below: true };
-    assert_eq!(check(&[needy, offer]), [order]);
-    assert_eq!(check(&[offer, needy]), []);
+    assert_eq!(check(&[requirer, provider]), [order]);
+    assert_eq!(check(&[provider, requirer]), []);
 }
 
 #[test]
@@ -280,13 +280,13 @@ fn flow_control_below_membership_is_refused() {
     let credits = Spec { name: "FC", provides: &[Facility::MulticastCredits], ..PLAIN };
     let gms = Spec { name: "MEMBERS", provides: &[Facility::Membership], ..PLAIN };
     let order = PlanProblem::WrongOrder { protocol: "FC", other: "MEMBERS", below: true };
-    let plan = |a, b| StackPlan::new([bottom(), paper(a), paper(b)]);
+    let plan = |a, b| StackPlan::new([bottom(), spec_only(a), spec_only(b)]);
     assert_eq!(plan(credits, gms).validate(), [order]);
     assert_eq!(plan(gms, credits).validate(), []);
 }
 
 #[test]
-fn state_transfer_goes_above_what_its_messages_need() {
+fn state_transfer_must_be_above_its_dependencies() {
     for lower in ["UFC", "FRAG2", "RSVP", "BARRIER"] {
         let plan = StackPlan::udp().without("STATE_TRANSFER");
         let plan = plan.insert_below(lower, StateTransferConfig::default());
@@ -298,7 +298,7 @@ fn state_transfer_goes_above_what_its_messages_need() {
 }
 
 #[test]
-fn a_joiner_must_wait_for_its_discovery() {
+fn join_timeout_must_cover_discovery() {
     let plan = StackPlan::udp().with("PING", "join_wait", "3s");
     let wrong = |p: &PlanProblem| p.to_string().contains("PING.join_wait=3000ms");
     assert!(errors(&plan).iter().any(wrong));
@@ -309,22 +309,23 @@ fn a_joiner_must_wait_for_its_discovery() {
 fn a_timeout_below_its_heartbeat_interval_is_refused() {
     let fd = FdAll3Config { timeout: Duration::from_secs(1), interval: Duration::from_secs(8) };
     let plan = StackPlan::new([bottom(), fd.into()]);
-    let names_it = |p: &PlanProblem| p.to_string().starts_with("FD_ALL3.timeout=1000ms is below");
-    assert!(plan.validate().iter().any(names_it));
+    let is_expected =
+        |p: &PlanProblem| p.to_string().starts_with("FD_ALL3.timeout=1000ms is below");
+    assert!(plan.validate().iter().any(is_expected));
 }
 
 #[test]
-fn headers_that_cannot_be_told_apart_are_reported() {
+fn duplicate_header_ids_are_reported() {
     let a = Spec { name: "A", id: Some(ProtId(999)), ..PLAIN };
     let b = Spec { name: "B", ..a };
-    let plan = StackPlan::new([bottom(), paper(a), paper(b)]);
+    let plan = StackPlan::new([bottom(), spec_only(a), spec_only(b)]);
     let problem = PlanProblem::SameHeaderId { id: 999, first: "A", second: "B" };
     assert_eq!(plan.validate(), [problem]);
 }
 
 #[test]
-fn a_custom_protocol_bears_the_name_that_the_plan_gives_it() {
-    let plan = StackPlan::new([bottom(), ProtocolConfig::custom("MINE", || Paper(PLAIN))]);
+fn custom_protocol_name_must_match_its_spec() {
+    let plan = StackPlan::new([bottom(), ProtocolConfig::custom("MINE", || SpecOnly(PLAIN))]);
     let problem = PlanProblem::NameDiffers { plan: "MINE", spec: "PAPER" };
     assert_eq!(plan.validate(), [problem]);
 }
@@ -340,7 +341,7 @@ fn every_protocol_is_found_by_its_name() {
 }
 
 #[test]
-fn the_own_window_is_limited_by_what_stability_and_credits_allow() {
+fn own_limit_follows_from_stable_and_mfc() {
     assert_eq!(StackPlan::udp().own_limit(), 3 * 4_000_000 + 2 * 4_000_000);
     let tuned =
         StackPlan::udp().with("STABLE", "max_bytes", "1000").with("MFC", "max_credits", "10");
@@ -348,6 +349,6 @@ fn the_own_window_is_limited_by_what_stability_and_credits_allow() {
 }
 
 #[test]
-fn without_reports_by_volume_the_own_window_has_no_limit() {
+fn own_limit_is_disabled_without_stable_max_bytes() {
     assert_eq!(StackPlan::udp().with("STABLE", "max_bytes", "0").own_limit(), 0);
 }

@@ -1,35 +1,36 @@
-//! BARRIER: how long state transfer may wait and hold back.
+//! BARRIER: the timeouts of state transfer.
 //!
-//! In JGroups this layer keeps messages from the application while a state is being made. Here no
-//! layer has to: a member cuts its history at the end of a turn, when no message is on its way
-//! through the stack, and the request for the state stands in the application's queue exactly where
-//! the cut is. What is left are the two times, which [`StateTransfer`](super::state::StateTransfer)
-//! asks for; without BARRIER in the stack it uses the defaults (docs/internals/decisions/013).
+//! In JGroups this layer holds messages back from the application while a state is produced.
+//! rgroups does not need that: a member takes the cut at the end of a turn, when no message is in
+//! transit through the stack, and the state request is placed in the event queue exactly at the cut
+//! (decision 013). The layer only provides two timeouts to
+//! [`StateTransfer`](super::state::StateTransfer), which uses the defaults if the stack has no
+//! BARRIER.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
 use crate::{Group, Query, Replied};
 use core::time::Duration;
 
 crate::attributes! {
-    /// The times of a state transfer (`org.jgroups.protocols.BARRIER`).
+    /// Timeouts of state transfer (`org.jgroups.protocols.BARRIER`).
     pub struct BarrierConfig for "BARRIER" {
-        /// For how long a member that waits for a state holds back what arrives meanwhile. A
-        /// transfer that takes longer ends as timed out, whatever its own time. Default 60 s.
+        /// Maximum time for which a state requester holds back incoming messages. A transfer that
+        /// takes longer times out, regardless of its own timeout. Default 60 s.
         max_close_time: Duration = Duration::from_secs(60),
-        /// How long a member that is asked for its state waits until large messages that have
-        /// arrived in part are complete. Default 5 s.
+        /// Maximum time for which a state provider waits for partly received large messages to
+        /// complete. Default 5 s.
         flush_timeout: Duration = Duration::from_secs(5),
     }
 }
 
-/// The layer: it only answers.
+/// The BARRIER layer. It only replies to [`Query::Barrier`].
 #[derive(Debug)]
 pub struct Barrier {
     config: BarrierConfig,
 }
 
 impl Barrier {
-    /// With these times.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: BarrierConfig) -> Self {
         Self { config }

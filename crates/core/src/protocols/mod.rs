@@ -1,7 +1,9 @@
-//! The protocols. Order of the default stacks, bottom to top: transport, discovery, MERGE3, FD_SOCK2,
-//! FD_ALL3, VERIFY_SUSPECT2, BARRIER, NAKACK2, UNICAST3, STABLE, GMS, MFC, UFC, FRAG2, RSVP,
-//! STATE_TRANSFER, entry. PRIMARY, where a stack has it, is directly above GMS;
-//! SEQUENCER is below FRAG2.
+//! The protocol layers.
+//!
+//! The default stacks are, from bottom to top: transport, discovery, MERGE3, FD_SOCK2, FD_ALL3,
+//! VERIFY_SUSPECT2, BARRIER, NAKACK2, UNICAST3, STABLE, GMS, MFC, UFC, FRAG2, RSVP, STATE_TRANSFER,
+//! admission and the RPC correlator. The optional PRIMARY goes directly above GMS, and the optional
+//! SEQUENCER below FRAG2.
 
 pub mod admission;
 pub mod barrier;

@@ -1,4 +1,4 @@
-//! The upper boundary of a stack: what the application asks, and what it is told.
+//! The upper boundary of a stack: commands from the application, and events for it.
 
 use crate::types::send::SendRequest;
 use crate::{
@@ -11,261 +11,272 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A request of the application (or of the driver on its behalf).
+/// A request from the application, or from the driver on its behalf.
 #[derive(Debug)]
 pub enum Command {
-    /// Join `cluster`. Answered by [`AppEvent::View`] with the first view, or
+    /// Joins `cluster`. Completes with [`AppEvent::View`] for the first view, or with
     /// [`AppEvent::ConnectFailed`].
     Connect {
         /// The cluster name.
         cluster: Bytes,
     },
-    /// Leave. Answered by [`AppEvent::Disconnected`].
+    /// Leaves the group. Completes with [`AppEvent::Disconnected`].
     Disconnect,
-    /// Send a message.
+    /// Sends a message.
     Send(SendRequest),
-    /// The call is no longer wanted: a message that was not admitted is withdrawn
-    /// ([`SendRefusal::Withdrawn`]); one that was goes out, and only the wait ends.
+    /// Cancels an operation. A message that is not admitted yet is withdrawn
+    /// ([`SendRefusal::Withdrawn`]). An admitted message is still sent, and only the wait ends.
     Cancel(OpId),
     /// Passes a request to a service. Completes with [`OpResult::Service`], or with
     /// [`OpResult::Refused`] if the channel is closed or the stack lacks the service.
     Operation(Operation),
-    /// Wait until everybody has delivered all multicasts that anybody had sent before this call.
-    /// Answered with [`OpResult::Synced`].
+    /// Waits until all members have delivered all multicasts that any member sent before this
+    /// command. Completes with [`OpResult::Synced`].
     Flush {
-        /// The call.
+        /// The operation.
         op: OpId,
-        /// How long to wait; `None`: for ever.
+        /// The timeout; `None` waits indefinitely.
         timeout: Option<Duration>,
     },
-    /// The application consumed deliveries.
+    /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
-    /// Of the driver: datagrams found no room in a socket that holds so many bytes. For a while
-    /// all senders together are granted no more than that at a time.
+    /// Reports that a socket's receive buffer of this many bytes overflowed and dropped datagrams.
+    /// For a while, the credit of all senders together is limited to that size. Submitted by the
+    /// driver.
     Overrun(u64),
     /// Reports how far the driver is behind the application, so that a flush can cover messages
     /// that were accepted but not yet submitted. A driver that submits every accepted message
     /// within one turn need not send it.
     Backlog(Backlog),
-    /// Ask another member for its state. Answered by [`AppEvent::StateFetched`].
+    /// Fetches the state of another member. Completes with [`AppEvent::StateFetched`].
     FetchState(FetchState),
-    /// The answer to [`AppEvent::StateRequested`].
+    /// Responds to [`AppEvent::StateRequested`].
     AnswerState(AnswerState),
-    /// What became of the parts of a state that were told ([`AppEvent::StatePart`]).
+    /// Reports the application's progress with the parts of a state ([`AppEvent::StatePart`]).
     TakeState(TakeState),
 }
 
-/// A call for the state of another member (state transfer).
+/// A request to fetch the state of another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchState {
-    /// The call.
+    /// The operation.
     pub op: OpId,
-    /// Whom to ask; `None`: the members in the order of the view, until one gives it.
+    /// The provider; `None` tries the members in view order until one provides its state.
     pub from: Option<Uuid>,
-    /// How long it may take, counted from when there is a view.
+    /// The timeout. It starts once this member has a view.
     pub timeout: Duration,
 }
 
-/// The application's state, or a part of it, for a member that asked for it.
+/// The application's state, or a part of it, for a requester.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AnswerState {
-    /// The call to answer with [`AppEvent::Resolved`]; `None`: nobody waits.
+    /// The operation to complete with [`AppEvent::Resolved`]; `None` if no result is wanted.
     pub op: Option<OpId>,
-    /// The number of the request.
+    /// The id of the request.
     pub request: u64,
-    /// Who asked.
+    /// The requester.
     pub to: Uuid,
-    /// What there is.
+    /// The step of the response.
     pub answer: StateAnswer,
 }
 
-/// One step of an answer. Those of one request come in order: the whole state, or a beginning, parts
-/// and an end; a refusal at any time. STATE_TRANSFER takes whole states only, STATE_SOCK no parts.
+/// One step of the response to a state request.
+///
+/// A response is either `Whole`, or `Begins`, any number of `Part`s and `Ends`, in this order.
+/// `Refused` is valid at any time. STATE_TRANSFER accepts only whole states, and STATE_SOCK accepts
+/// no parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateAnswer {
-    /// The state, which may be none.
+    /// The whole state, or `None` if the application has none.
     Whole(Option<Bytes>),
-    /// A state follows: in parts (STATE), or over a connection to this socket (STATE_SOCK).
+    /// A state follows, in parts (STATE) or over a separate connection (STATE_SOCK).
     Begins {
-        /// Where the other member is to connect.
+        /// The address to which the requester must connect (STATE_SOCK).
         socket: Option<SocketAddr>,
     },
-    /// The next bytes. How far they have left is told with [`AppEvent::StateSent`]; more than a
-    /// little ahead of that only fills memory.
+    /// The next bytes. [`AppEvent::StateSent`] reports how many have been sent; submitting far
+    /// ahead of it only uses memory.
     Part(Bytes),
-    /// That was all.
+    /// The state is complete.
     Ends,
-    /// There is no state, or no more of it, and why.
+    /// The application cannot provide the state, or the rest of it, for the given reason.
     Refused(Arc<str>),
 }
 
-/// What the application did with the parts of a state.
+/// The application's progress in receiving a state in parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeState {
-    /// The call.
+    /// The operation.
     pub op: OpId,
-    /// As [`AppEvent::StateBegins`] said; what is said of an earlier attempt is ignored.
+    /// The attempt, from [`AppEvent::StateBegins`]. Reports for an earlier attempt are ignored.
     pub attempt: u64,
-    /// What.
+    /// The progress.
     pub taken: Taken,
 }
 
-/// How far an application has taken a state.
+/// How much of a state the application has consumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// It has taken so many bytes from the beginning on; over a connection, so many have come.
+    /// The total number of bytes consumed so far or, with STATE_SOCK, received on the connection.
     Bytes(u64),
-    /// It has all of it. Only now the call ends.
+    /// The application has the whole state. Only this report completes the operation.
     All,
-    /// The connection failed (STATE_SOCK): somebody else is asked.
+    /// The connection failed (STATE_SOCK), so another provider is tried.
     Failed(Arc<str>),
 }
 
 /// The state of another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedState {
-    /// Who gave it.
+    /// The member that provided it.
     pub provider: Uuid,
-    /// What it gave; `None` also for a state that came in parts.
+    /// The state; `None` if the provider has none, or if it was transferred in parts.
     pub state: Option<Bytes>,
     /// The multicasts that it contains.
     pub contains: crate::types::state_contents::Contents,
 }
 
-/// Why there is no state.
+/// The error of a failed state transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateFailure {
-    /// What happened in the end.
+    /// The final cause.
     pub end: StateEnd,
-    /// Who was asked, in order, and what became of it.
+    /// The providers that were tried, in order, with their outcomes.
     pub tried: Vec<StateAttempt>,
 }
 
-/// How a call for a state ended without one.
+/// The reason why a state transfer ended without a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateEnd {
-    /// Nobody who was asked gave it.
+    /// None of the members that were tried provided a state.
     NoProvider,
-    /// The time was over.
+    /// The operation timed out.
     TimedOut {
-        /// After so long.
+        /// The timeout.
         after: Duration,
     },
-    /// The member that was to be asked is not in the view.
+    /// The requested provider is not in the view.
     NotMember(Uuid),
-    /// Another call is running.
+    /// Another state transfer is in progress.
     Busy,
-    /// The stack has no protocol for it.
+    /// The stack has no state transfer protocol.
     NotInStack,
-    /// The caller gave it up.
+    /// The caller cancelled the operation.
     Withdrawn,
     /// The channel is closed.
     Closed,
-    /// Too many multicasts without flow control came meanwhile. They are delivered.
+    /// Too many multicasts without flow control arrived during the transfer. They are delivered.
     Overflow {
-        /// How many bytes of them may wait (`max_held_bytes`).
+        /// The maximum number of bytes to hold (`max_held_bytes`).
         limit: u64,
     },
-    /// The application took nothing of what had come.
+    /// The application stopped consuming the parts that had arrived.
     NotTaken {
-        /// For so long.
+        /// The time without progress.
         after: Duration,
     },
 }
 
-/// A member that was asked for its state.
+/// An attempt to fetch the state from one provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateAttempt {
-    /// Who.
+    /// The provider.
     pub provider: Uuid,
-    /// How many bytes of its state had come. They count for nothing.
+    /// The number of bytes received from it. They are discarded.
     pub bytes: u64,
-    /// What became of it.
+    /// The outcome.
     pub outcome: StateOutcome,
 }
 
-/// What became of one question for a state.
+/// The outcome of a failed state request to one provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateOutcome {
-    /// There was no answer.
+    /// The provider did not respond.
     Unanswered,
-    /// The member left the view.
+    /// The provider left the view.
     Left,
-    /// The member said why not.
+    /// The provider refused, for the given reason.
     Refused(Arc<str>),
-    /// Its state was older than what was delivered here already.
+    /// The provider's state was older than the messages already delivered here.
     Behind,
 }
 
-/// What the application is told, in order.
+/// An event for the application. Events are emitted in order.
 #[derive(Debug)]
 pub enum AppEvent {
     /// A view was installed.
     View(Arc<View>),
-    /// Messages.
+    /// Messages were delivered.
     Deliver(MessageBatch),
-    /// A call ended.
+    /// An operation completed.
     Resolved {
-        /// The call.
+        /// The operation.
         op: OpId,
-        /// How.
+        /// The result.
         result: OpResult,
     },
-    /// The join failed for good.
+    /// The join failed permanently.
     ConnectFailed {
-        /// Why, in words.
+        /// A human-readable reason.
         reason: Arc<str>,
     },
-    /// The leave goes ahead although messages that were accepted may not have arrived.
+    /// The leave proceeds although accepted messages may not have arrived.
     Undelivered {
-        /// Who gave no credit for them, or has not confirmed them.
+        /// The members that granted no credit for them, or have not confirmed them.
         by: Vec<Uuid>,
     },
-    /// The leave is complete; `confirmed` says whether the coordinator answered.
+    /// The leave is complete.
     Disconnected {
-        /// The coordinator let us go (or there was nobody else).
+        /// Whether the coordinator confirmed the leave, or there was no other member.
         confirmed: bool,
     },
-    /// A call is the next to leave and waits for credit. While those before it leave, it is not.
+    /// A send is at the head of its queue and waits for credit. Sends further back in the queue are
+    /// not reported.
     Blocked {
-        /// The call, if somebody waits for it.
+        /// The operation, if the send has one.
         op: Option<OpId>,
-        /// Who limits it; may be this member itself.
+        /// The members whose credit is exhausted. May include this member.
         by: Vec<Uuid>,
-        /// Since when it is the next.
+        /// The time at which the send reached the head of the queue.
         since: Time,
     },
-    /// We were excluded and are joining anew.
+    /// This member was excluded from the group and is joining again.
     Rejoining {
-        /// Why, in words.
+        /// A human-readable reason.
         reason: Arc<str>,
     },
-    /// Not all survivors could be asked what they hold of these former members, or something that
-    /// one of them holds could not be had: whether all survivors deliver the same of them is not
-    /// known. Told before the view without the former members; or after it, if this member lagged
-    /// behind the sequencer and discards one of their messages.
+    /// It is unknown whether all surviving members deliver the same messages of these former
+    /// members: a survivor could not be queried, or a message that one of them holds could not be
+    /// retrieved.
+    ///
+    /// Emitted before the view that removes the former members. Emitted after it if this member
+    /// lagged behind the sequencer and discards one of their messages.
     FlushIncomplete {
         /// The former members.
         of: Vec<Uuid>,
     },
-    /// This member is about to exclude another one. Told before the view without it, unless it is
-    /// heard of in the last moment.
+    /// This member is about to exclude another member. The view without the suspect follows, unless
+    /// the suspect shows a sign of life at the last moment.
     Suspected(Suspicion),
-    /// This change of the view is not synchronous, although this member wants that: a member of the
-    /// new view does not take part (`GMS.view_synchrony`), or nobody answered in time. Told before
-    /// the view; or in it, if others deliver a message there that this member had delivered before.
+    /// A view change is not synchronous, although this member is configured for view synchrony: a
+    /// member of the new view does not take part (`GMS.view_synchrony`), or no response arrived in
+    /// time.
+    ///
+    /// Emitted before the view. Emitted within the view if other members deliver a message in it
+    /// that this member delivered before it.
     NotSynchronous {
         /// The new view.
         view: ViewId,
     },
-    /// With `SEQUENCER.uniform`: what is delivered from here until the next view is not known to be at every member.
+    /// With `SEQUENCER.uniform`: the messages delivered from now until the next view are not known
+    /// to have reached every member.
     NotUniform,
-    /// Delivered multicasts of this member had to go before they were stable, because there was no
-    /// room: they cannot be served to others when their sender is gone. Told once per window.
+    /// Delivered multicasts were evicted before they were stable, because the retention limit was
+    /// reached. This member cannot retransmit them if their sender fails. Emitted once per window.
     UnstableEvicted {
-        /// Whose.
+        /// Their sender.
         of: Uuid,
     },
     /// Multicasts were dropped because the fetched state lacks them and contains later ones of the
@@ -273,99 +284,104 @@ pub enum AppEvent {
     MissingFromState {
         /// Their sender.
         from: Uuid,
-        /// How many.
+        /// The number of messages.
         count: u64,
     },
-    /// This member forms a group of its own. Told before its first view.
+    /// This member founds a new group. Emitted before its first view.
     Founded {
-        /// Whom it looked for, who answered and what came of it, in words.
+        /// A human-readable account of the discovery: where it searched, which members responded,
+        /// and the outcome.
         how: Arc<str>,
     },
-    /// `by` asks for the application's state. What is told before this event belongs into it, what
-    /// is told after it does not. To be answered by [`Command::AnswerState`].
+    /// A member requests the application's state. The state must include all events emitted before
+    /// this one, and none emitted after it. Respond with [`Command::AnswerState`].
     StateRequested {
-        /// The number of the request.
+        /// The id of the request.
         request: u64,
-        /// Who asks.
+        /// The requester.
         by: Uuid,
     },
     /// A notification from a service.
     Notice(Notice),
-    /// A call for a state ended. Messages that the state contains are not told any more.
+    /// A state transfer completed. Messages that the state contains are no longer delivered.
     StateFetched {
-        /// The call.
+        /// The operation.
         op: OpId,
         /// The state; `None` for the first member of a group.
         result: Result<Option<FetchedState>, StateFailure>,
     },
-    /// `provider` begins to give its state in parts. What was told before of this call, by another
-    /// member, is void: the application begins anew too. Answered by [`Command::TakeState`].
+    /// A provider begins to send its state in parts. The application must discard any parts of this
+    /// operation from an earlier provider and start over. Report progress with
+    /// [`Command::TakeState`].
     StateBegins {
-        /// The call.
+        /// The operation.
         op: OpId,
-        /// Which attempt this is.
+        /// The number of the attempt.
         attempt: u64,
-        /// Who gives it.
+        /// The provider.
         provider: Uuid,
-        /// Where the state is to be read from (STATE_SOCK).
+        /// The address from which to read the state (STATE_SOCK).
         socket: Option<SocketAddr>,
     },
-    /// The next bytes of the state that began last.
+    /// The next bytes of the current attempt.
     StatePart {
-        /// The call.
+        /// The operation.
         op: OpId,
         /// The bytes.
         bytes: Bytes,
     },
-    /// The provider has said that this is all. The call ends when the application has it.
+    /// The provider has sent the whole state. The operation completes when the application reports
+    /// [`Taken::All`].
     StateEnds {
-        /// The call.
+        /// The operation.
         op: OpId,
     },
-    /// So many bytes of the state for `request` have left.
+    /// Reports progress in sending a state.
     StateSent {
-        /// The number of the request.
+        /// The id of the request.
         request: u64,
-        /// From the beginning of the state.
+        /// The total number of bytes sent so far.
         bytes: u64,
     },
-    /// Nothing more is wanted for `request`.
+    /// The rest of a requested state is no longer needed.
     StateAbandoned {
-        /// The number of the request.
+        /// The id of the request.
         request: u64,
-        /// Why, in words.
+        /// A human-readable reason.
         why: Arc<str>,
     },
-    /// A synchronous send is about to wait for a member of another toolkit that has acknowledged
-    /// nothing so far and may have no RSVP. Told once.
+    /// A synchronous send is about to wait for a JGroups member that has never acknowledged one and
+    /// may not run RSVP. Emitted once.
     MayHaveNoRsvp {
         /// The member.
         member: Uuid,
     },
-    /// What this member says of its view changed. A view begins as [`PrimaryStatus::Unknown`].
+    /// The primary status of this member's view changed. A view starts as
+    /// [`PrimaryStatus::Unknown`].
     Primary {
         /// The view.
         view: ViewId,
-        /// What is said of it.
+        /// The new status.
         primary_status: PrimaryStatus,
     },
-    /// This member has other rules for primary views than we: none can be agreed on with it.
+    /// Another member uses different rules for primary views, so no primary view that includes it
+    /// can be agreed on.
     PrimaryRulesDiffer {
         /// The member.
         member: Uuid,
     },
 }
 
-/// How a send ended.
+/// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
-    /// Flow control admitted the message; it will be delivered to every member that stays.
+    /// Flow control admitted the message. It will be delivered to every surviving member.
     Sent,
-    /// A synchronous send ended.
+    /// A synchronous send or a flush ended.
     Synced(SyncOutcome),
     /// A service completed an operation; see [`OpResult::output`].
     Service(AnyValue),
-    /// It was not sent.
+    /// The message was not sent, or the operation was refused.
     Refused(SendRefusal),
 }
 
@@ -394,35 +410,35 @@ pub struct Backlog {
     pub submitted: u64,
 }
 
-/// The end of a synchronous send.
+/// The outcome of a synchronous send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncOutcome {
-    /// Who acknowledged.
+    /// The members that acknowledged.
     pub acknowledged: Vec<Uuid>,
-    /// Who left the view meanwhile.
+    /// The members that left the view during the wait.
     pub left: Vec<Uuid>,
     /// Members that dropped, or failed to process, the message or an earlier one that it covers.
     pub failed: Vec<Uuid>,
     /// Members that discarded the message because they have chosen not to receive.
     pub not_receiving: Vec<Uuid>,
-    /// Of those in `acknowledged`, for whom stability or the acknowledgement of the reliable layer
-    /// stands in: members of other toolkits that did not answer.
+    /// The subset of `acknowledged` for which stability, or an acknowledgement of the reliable
+    /// layer, was accepted instead: JGroups members that did not respond.
     pub by_stability: Vec<Uuid>,
-    /// Who did none of it.
+    /// The members that are in none of the other lists.
     pub missing: Vec<Uuid>,
-    /// Why the wait ended.
+    /// The reason why the wait ended.
     pub end: SyncEnd,
 }
 
-/// Why the wait for acknowledgements ended.
+/// The reason why a wait for acknowledgements ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncEnd {
-    /// Nobody is missing.
+    /// No member is missing.
     Complete,
-    /// The time was over; the message stays sent.
+    /// The wait timed out. The message is not withdrawn.
     TimedOut,
     /// The channel was closed.
     Closed,
-    /// The caller gave the wait up; the message stays sent.
+    /// The caller cancelled the wait. The message is not withdrawn.
     Abandoned,
 }

@@ -17,9 +17,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// What a protocol can reach while it runs.
+/// A protocol's access to the rest of the stack while it runs.
 pub struct Cx<'a> {
-    /// The time of this input.
+    /// The time of the current input.
     pub now: Time,
     pub(crate) me: usize,
     pub(crate) below: &'a [Box<dyn Protocol>],
@@ -34,67 +34,71 @@ impl core::fmt::Debug for Cx<'_> {
 }
 
 impl Cx<'_> {
-    /// The time on a clock that stands still while this process does not run (see
-    /// [`crate::stack::Stack::stalled`]). Deadlines that judge other members are measured on it: what
-    /// they sent meanwhile was not heard.
+    /// Returns the time on a clock that excludes stalls of this process (see
+    /// [`crate::stack::Stack::stalled`]).
+    ///
+    /// Failure detection measures its deadlines on this clock, because the process receives nothing
+    /// while it is paused.
     #[must_use]
-    pub fn awake(&self) -> Time {
-        self.inner.awake.time()
+    pub fn running_time(&self) -> Time {
+        self.inner.stall_clock.time()
     }
 
-    /// The facts of the group, as they were when this layer was entered.
+    /// Returns the group state as it was when this layer was entered.
     #[must_use]
     pub fn group(&self) -> &Group {
         &self.inner.group
     }
 
-    /// This member.
+    /// Returns this member's UUID.
     #[must_use]
     pub fn local(&self) -> Uuid {
         self.inner.group.local
     }
 
-    /// Whether `m` is in the installed view.
+    /// Returns whether `m` is in the installed view.
     #[must_use]
     pub fn is_member(&self, m: Uuid) -> bool {
         self.inner.group.is_member(m)
     }
 
-    /// Stages a write to the group; visible to the next layer that runs.
+    /// Stages a write to the group state. The next layer that runs sees it.
     pub fn change(&mut self, c: GroupChange) {
         self.inner.changes.push(c);
     }
 
-    /// Stages what was learned of a member.
+    /// Stages an update of a member's logical name or physical address.
     pub fn learn(&mut self, member: Uuid, name: Option<Arc<str>>, physical: Option<SocketAddr>) {
         self.change(GroupChange::Learn { member, name, physical });
     }
 
-    /// Sends a message down from below this layer.
+    /// Sends a message down, starting at the layer below this one.
     pub fn send_down(&mut self, msg: impl Into<Message>) {
-        let mut place = self.inner.spare.take().unwrap_or_default();
-        *place = msg.into();
-        self.inner.out.push(Work::Down(self.me, place));
+        let mut slot = self.inner.spare.take().unwrap_or_default();
+        *slot = msg.into();
+        self.inner.out.push(Work::Down(self.me, slot));
     }
 
-    /// Sends a batch up from above this layer.
+    /// Sends a batch up, starting at the layer above this one.
     pub fn deliver_up(&mut self, batch: Batch) {
         if !batch.is_empty() {
             self.inner.out.push(Work::Up(self.me + 1, batch));
         }
     }
 
-    /// Enters this layer again with a batch, after what it emitted before this call: for the rest of
-    /// a batch whose first part changed the group (a batch split at a view).
+    /// Passes a batch to this layer again, after its earlier emissions have been processed. Use it
+    /// for the rest of a batch whose first part changed the group state, such as a batch split at a
+    /// view.
     pub fn up_again(&mut self, batch: Batch) {
         if !batch.is_empty() {
             self.inner.out.push(Work::Up(self.me, batch));
         }
     }
 
-    /// Queues a copy of our own message as a new input of this turn, entering above this layer like
-    /// one from the network: copies must not overtake (DECISIONS 18). Those of multicasts that were
-    /// sent one after the other come back in one batch.
+    /// Loops a message of this member back, starting at the layer above this one.
+    ///
+    /// The message is queued as a new input of this turn, like one from the network, so that it
+    /// cannot overtake other work. Consecutive regular multicasts are combined into one batch.
     pub fn loopback(&mut self, m: impl Into<Message>) {
         let (layer, m) = (self.me + 1, m.into());
         match self.inner.loopback.back_mut() {
@@ -108,22 +112,22 @@ impl Cx<'_> {
         }
     }
 
-    /// As [`Cx::loopback`], of a row.
-    pub(crate) fn loopback_run(&mut self, row: MessageRun) {
-        self.inner.loopback.push_back((self.me + 1, Loopback::Run(row)));
+    /// Like [`Cx::loopback`], for a message run.
+    pub(crate) fn loopback_run(&mut self, run: MessageRun) {
+        self.inner.loopback.push_back((self.me + 1, Loopback::Run(run)));
     }
 
-    /// Sends a row down from below this layer.
-    pub(crate) fn run_down(&mut self, row: MessageRun) {
-        self.inner.out.push(Work::RunDown(self.me, row));
+    /// Sends a run down, starting at the layer below this one.
+    pub(crate) fn run_down(&mut self, run: MessageRun) {
+        self.inner.out.push(Work::RunDown(self.me, run));
     }
 
-    /// Sends a row up from above this layer.
-    pub(crate) fn run_up(&mut self, row: MessageRun) {
-        self.inner.out.push(Work::RunUp(self.me + 1, row));
+    /// Sends a run up, starting at the layer above this one.
+    pub(crate) fn run_up(&mut self, run: MessageRun) {
+        self.inner.out.push(Work::RunUp(self.me + 1, run));
     }
 
-    /// Sends an event on its way from this layer.
+    /// Emits an event, starting at the next layer in direction `dir`.
     pub fn raise(&mut self, dir: Dir, ev: impl Into<Event>) {
         self.inner.out.push(Work::Event(self.me + usize::from(dir == Dir::Up), dir, ev.into()));
     }
@@ -148,7 +152,7 @@ impl Cx<'_> {
         Reply::collect(query, |q| self.above.iter().find_map(|p| p.answer(q, &self.inner.group)))
     }
 
-    /// Arms a timer of this layer; re-arming replaces.
+    /// Arms a timer of this layer, replacing any earlier deadline of `key`.
     pub fn arm(&mut self, key: TimerKey, at: Time) {
         self.inner.timers.arm(self.me, key, at);
     }
@@ -158,30 +162,30 @@ impl Cx<'_> {
         self.inner.timers.disarm(self.me, key);
     }
 
-    /// When a timer of this layer is due, if it is armed.
+    /// Returns the deadline of a timer of this layer, if it is armed.
     #[must_use]
     pub fn armed(&self, key: TimerKey) -> Option<Time> {
         self.inner.timers.armed(self.me, key)
     }
 
-    /// The stack's randomness.
+    /// Returns the stack's random number generator.
     pub fn rng(&mut self) -> &mut Rng {
         &mut self.inner.rng
     }
 
-    /// Resolves a token: its owner is told.
-    pub fn resolve(&mut self, token: SendToken, how: Result<(), SendRefusal>) {
+    /// Resolves a token and notifies its owner.
+    pub fn resolve(&mut self, token: SendToken, status: Result<(), SendRefusal>) {
         self.inner.tokens_resolved += 1;
         match token.owner {
             Owner::App => {
-                let result = match &how {
+                let result = match &status {
                     Ok(()) => OpResult::Sent,
                     Err(r) => OpResult::Refused(r.clone()),
                 };
-                self.answer_call(token.key, result, how);
+                self.finish_operation(token.key, result, status);
             }
             Owner::Layer(layer) => {
-                self.inner.out.push(Work::Sent(usize::from(layer), token.key, how));
+                self.inner.out.push(Work::Sent(usize::from(layer), token.key, status));
             }
         }
     }
@@ -190,13 +194,13 @@ impl Cx<'_> {
     pub fn resolve_sync(&mut self, token: SendToken, outcome: crate::stack::app::SyncOutcome) {
         self.inner.tokens_resolved += 1;
         assert!(token.owner == Owner::App, "only the application waits for acknowledgements");
-        self.answer_call(token.key, OpResult::Synced(outcome), Ok(()));
+        self.finish_operation(token.key, OpResult::Synced(outcome), Ok(()));
     }
 
     /// Completes an operation whose request was an `R`.
     pub fn complete<R: ServiceRequest>(&mut self, token: SendToken, output: R::Output) {
         self.inner.tokens_resolved += 1;
-        self.answer_call(token.key, OpResult::Service(AnyValue::new(output)), Ok(()));
+        self.finish_operation(token.key, OpResult::Service(AnyValue::new(output)), Ok(()));
     }
 
     /// Refuses an operation whose body the service does not understand.
@@ -214,7 +218,7 @@ impl Cx<'_> {
         Some(if layer > self.me { Dir::Up } else { Dir::Down })
     }
 
-    /// A call of the application for a state ended.
+    /// Completes a state transfer of the application.
     pub(crate) fn answer_fetch(
         &mut self,
         op: crate::OpId,
@@ -224,25 +228,25 @@ impl Cx<'_> {
         self.inner.out.push(Work::Sent(self.inner.admission, op.0, Ok(())));
     }
 
-    /// The application learns the result; the entry layer, which keeps the list of calls, that the
-    /// call is over.
-    fn answer_call(&mut self, op: u64, result: OpResult, how: Result<(), SendRefusal>) {
+    /// Reports the result to the application, and the completion to the admission layer, which
+    /// tracks the pending operations.
+    fn finish_operation(&mut self, op: u64, result: OpResult, status: Result<(), SendRefusal>) {
         self.inner.app.push_back(AppEvent::Resolved { op: crate::OpId(op), result });
-        self.inner.out.push(Work::Sent(self.inner.admission, op, how));
+        self.inner.out.push(Work::Sent(self.inner.admission, op, status));
     }
 
-    /// A token of this layer: resolving it calls `on_sent` with `key`.
+    /// Creates a token owned by this layer. Resolving it calls `on_sent` with `key`.
     pub fn own_token(&mut self, key: u64) -> SendToken {
         self.own_token_for(key, None)
     }
 
-    /// As [`Cx::own_token`], riding in place of a token of the call `op`.
+    /// Like [`Cx::own_token`], for a token that replaces one of the operation `op`.
     pub fn own_token_for(&mut self, key: u64, op: Option<crate::OpId>) -> SendToken {
         self.inner.tokens_made += 1;
         SendToken { owner: Owner::Layer(self.me as u8), key, op }
     }
 
-    /// Whether the fault `m` is switched on.
+    /// Returns whether the mutant `m` is enabled.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn mutant(&self, m: crate::stack::mutants::Mutant) -> bool {
@@ -255,13 +259,12 @@ impl Cx<'_> {
         SendToken { owner: Owner::App, key: op.0, op: Some(op) }
     }
 
-    /// Messages were consumed: the layers below this one are told.
-    pub fn mark_consumed(&mut self, what: Consumed) {
-        self.inner.out.push(Work::Consumed(self.me, what));
+    /// Reports consumed messages to the layers below this one.
+    pub fn mark_consumed(&mut self, consumption: Consumed) {
+        self.inner.out.push(Work::Consumed(self.me, consumption));
     }
 
-    /// Drops a message on purpose: its token is resolved with `why`, what its receipt owes is
-    /// settled as consumed.
+    /// Drops a message deliberately. Resolves its token with `why`, and settles its receipt.
     pub fn discard(&mut self, msg: &mut Message, why: SendRefusal) {
         if let Some(t) = msg.token.take() {
             self.resolve(t, Err(why));
@@ -280,57 +283,57 @@ impl Cx<'_> {
         }
     }
 
-    /// Hands an operation to the network.
+    /// Queues a network operation.
     pub fn net(&mut self, op: NetOp) {
         self.inner.net.push_back(op);
     }
 
-    /// Tells the application something that has no place in the order of messages and views.
+    /// Emits an application event that is not ordered relative to messages and views.
     pub fn notify_app(&mut self, ev: AppEvent) {
         self.inner.app.push_back(ev);
     }
 
-    /// States a fact, built only if somebody wants facts.
-    pub fn trace(&mut self, fact: impl FnOnce() -> Trace) {
+    /// Emits a trace event. The closure is called only if tracing is enabled.
+    pub fn trace(&mut self, event: impl FnOnce() -> Trace) {
         if self.inner.tracing {
-            self.inner.traces.push_back((self.now, fact()));
+            self.inner.traces.push_back((self.now, event()));
         }
     }
 
-    /// States several facts. The iterator is consumed only if tracing is enabled.
-    pub fn trace_all(&mut self, facts: impl Iterator<Item = Trace>) {
+    /// Emits several trace events. The iterator is consumed only if tracing is enabled.
+    pub fn trace_all(&mut self, events: impl Iterator<Item = Trace>) {
         if self.inner.tracing {
-            self.inner.traces.extend(facts.map(|fact| (self.now, fact)));
+            self.inner.traces.extend(events.map(|event| (self.now, event)));
         }
     }
 
-    /// Counts and traces that something of a peer was dropped. Never an error of ours.
+    /// Counts and traces dropped input from a peer. Such a drop is never a local error.
     pub fn drop_from_peer(&mut self, why: DropReason, from: Option<Uuid>) {
         self.inner.dropped[why as usize] += 1;
-        if let (DropReason::NotAMember, Some(who)) = (why, from) {
-            self.inner.strangers.outsider(who, self.now);
+        if let (DropReason::NotAMember, Some(sender)) = (why, from) {
+            self.inner.foreign_traffic.outsider(sender, self.now);
         }
         self.trace(|| Trace::Dropped { why, from });
     }
 
-    /// Counts and traces bytes of a peer that could not be decoded.
+    /// Counts and traces undecodable bytes from a peer.
     pub fn drop_undecodable(&mut self, error: wire::DecodeError, from: Option<SocketAddr>) {
         let now = self.now;
         let why = match error.kind {
             wire::DecodeErrorKind::Version(v) => {
-                self.strangers().version(wire::Version(v), now, from);
+                self.foreign_traffic().version(wire::Version(v), now, from);
                 DropReason::WrongVersion
             }
             _ => {
-                self.strangers().garbage(error, now, from);
+                self.foreign_traffic().garbage(error, now, from);
                 DropReason::Undecodable
             }
         };
         self.drop_from_peer(why, None);
     }
 
-    /// Notes what was heard of processes that are not of this group.
-    pub(crate) fn strangers(&mut self) -> &mut ForeignTrafficLog {
-        &mut self.inner.strangers
+    /// Returns the foreign traffic log.
+    pub(crate) fn foreign_traffic(&mut self) -> &mut ForeignTrafficLog {
+        &mut self.inner.foreign_traffic
     }
 }

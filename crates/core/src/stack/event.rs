@@ -1,5 +1,5 @@
-//! What layers tell each other (events, in order, changing state) and ask each other (queries,
-//! answered at once by `&self`).
+//! Events that layers send to each other. Events travel in order and may change a layer's state.
+//! For read-only requests, see [`Query`](crate::Query).
 
 use crate::stack::app::{AnswerState, FetchState, TakeState};
 use crate::types::suspensions::Suspension;
@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// Direction of travel.
+/// The direction in which a message or event travels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dir {
     /// Towards the network.
@@ -60,183 +60,193 @@ contracts! {
 /// Joining, leaving, views and merges.
 #[derive(Clone, Debug)]
 pub enum MembershipEvent {
-    /// Down, from the application: join the group.
+    /// Down, from the application: joins the group.
     Connect,
-    /// Down, from the application: leave the group.
+    /// Down, from the application: leaves the group.
     Disconnect,
-    /// Down, from the entry layer: the application closes, and its calls end. `Disconnect` follows when
-    /// what it has sent has arrived.
+    /// Down, from the admission layer: the application is closing, and its operations end.
+    /// `Disconnect` follows once its messages have arrived.
     Closing,
     /// Down, then up, from GMS: this view is installed. `Group::view` already shows it.
     View(Arc<View>),
-    /// Down, from GMS at a coordinator: this view is about to be multicast; create what joiners
-    /// need.
+    /// Down, from GMS at the coordinator: this view is about to be multicast. Layers create the
+    /// state that joining members need.
     PendingView(Arc<View>),
-    /// Down, from GMS: the join is complete, data may be delivered.
+    /// Down, from GMS: the join is complete, so messages may be delivered.
     BecomeServer,
-    /// Up from MERGE3 to GMS: differing views exist.
+    /// Up, from MERGE3 to GMS: members have different views.
     MergeViews {
-        /// These, by the member that was asked and has told each.
+        /// The views, each with the member that returned it on request.
         views: Vec<(Uuid, View)>,
-        /// Which view others, who were not asked, announced before.
+        /// The view ids that were announced earlier by members that were not queried.
         announced: Vec<(Uuid, ViewId)>,
     },
-    /// Down from GMS to MERGE3: announce the view at once.
+    /// Down, from GMS to MERGE3: announces the view immediately.
     AnnounceView,
-    /// Up, from MERGE3, STABLE and reliable multicast: this member has a newer view than ours, or
-    /// sends although it is not in ours.
+    /// Up, from MERGE3, STABLE and reliable multicast: the given member has a newer view, or sends
+    /// although it is not in the installed view.
     NewerView(Uuid),
-    /// Up and down, from GMS: this member has asked to leave. Up only, if another leaver reports that.
+    /// Up and down, from GMS: the given member has asked to leave. Travels only up if another
+    /// leaving member reported it.
     Leaves(Uuid),
-    /// Down, from flow control: messages wait for these members, which gave no credit for as long as
-    /// the configuration bears; the coordinator is to exclude them.
+    /// Down, from flow control: these members have blocked messages by granting no credit for
+    /// longer than the configured limit. The coordinator should exclude them.
     Exclude(Vec<Uuid>),
-    /// Up, from PRIMARY: what is said of the installed view has changed.
+    /// Up, from PRIMARY: the primary status of the installed view has changed.
     Primary(crate::PrimaryStatus),
 }
 
 /// Finding members and their physical addresses.
 #[derive(Clone, Debug)]
 pub enum DiscoveryEvent {
-    /// Down to discovery: find members.
+    /// Down, to discovery: starts a search for members.
     FindMembers {
-        /// Who asks; comes back with the answers.
+        /// The purpose, which is returned with the results.
         purpose: Purpose,
-        /// Who is looked for; `None`: everybody.
+        /// The members to look for; `None` selects all.
         wanted: Option<Vec<Uuid>>,
     },
-    /// Up from discovery: what was found. For [`Purpose::Join`] once, when the wait is over; for
-    /// the others once per answer.
+    /// Up, from discovery: the results of a search. Emitted once at the end of the wait for
+    /// [`Purpose::Join`], and once per response otherwise.
     Found {
-        /// Who asked.
+        /// The purpose of the search.
         purpose: Purpose,
-        /// What answered.
+        /// The members found.
         members: Vec<Found>,
     },
-    /// Up from the transport to discovery: messages for this member wait for its address.
-    WhoHas(Uuid),
-    /// Down from discovery to the transport: the address book has news of this member.
+    /// Up, from the transport to discovery: messages to the given member are waiting for its
+    /// physical address.
+    AddressNeeded(Uuid),
+    /// Down, from discovery to the transport: the member's entry in the address book was updated.
     AddressLearned(Uuid),
-    /// Up from the transport to discovery: nobody listens at this address; `None`: nobody else is
-    /// on the hub.
+    /// Up, from the transport to discovery: no process listens at this address. `None` means that
+    /// the hub has no other member.
     ConnectionRefused(Option<SocketAddr>),
 }
 
 /// Suspecting members and verifying suspicions.
 #[derive(Clone, Debug)]
 pub enum FailureEvent {
-    /// Up: these members are suspected. Below VERIFY_SUSPECT unverified, above it verified.
+    /// Up: these members are suspected. Suspicions are unverified below VERIFY_SUSPECT, and
+    /// verified above it.
     Suspect(Vec<Suspicion>),
-    /// Down, from VERIFY_SUSPECT: these members are suspected and being asked.
+    /// Down, from VERIFY_SUSPECT: these suspects are being verified.
     Verify(Vec<Uuid>),
-    /// Up or down: these members are alive after all.
+    /// Up or down: these suspects turned out to be alive.
     Unsuspect(Vec<Uuid>),
-    /// Up from the edge: the suspect's own address refuses connections on every port; nobody
-    /// listens there any more (DECISIONS 25).
-    Refuses(Uuid),
+    /// Up, from FD_SOCK2: the suspect's host refuses connections on all of its monitor ports, so
+    /// its process no longer listens.
+    AllPortsRefused(Uuid),
 }
 
 /// Digests, and the purging of stable multicasts.
 #[derive(Clone, Debug)]
 pub enum StabilityEvent {
-    /// Down, from GMS: create windows for the members of this digest that have none.
+    /// Down, from GMS: creates windows for the members of this digest that have none.
     SetDigest(Digest),
-    /// Down, from GMS at a merge: as `SetDigest`, and jump forward where the digest is ahead.
+    /// Down, from GMS at a merge: like `SetDigest`, and also advances windows that are behind the
+    /// digest.
     MergeDigest(Digest),
-    /// Down, from state transfer: replace all windows but the own one.
+    /// Down, from state transfer: replaces all windows except this member's own.
     OverwriteDigest(Digest),
-    /// Down, from STABLE: everybody has these (delivered) numbers; `received` is the highest
-    /// number anybody had.
+    /// Down, from STABLE: every member has delivered up to `delivered`. `received` is the highest
+    /// sequence number that any member has received.
     Stable(Digest),
-    /// Down, from GMS or state transfer: nothing becomes stable until `ResumeStable` for the same
-    /// reason, or for at most this long.
+    /// Down, from GMS or state transfer: suspends stability until a `ResumeStable` with the same
+    /// reason, or until the timeout.
     SuspendStable(Suspension, core::time::Duration),
-    /// Down: this is no reason any more.
+    /// Down: ends the given suspension of STABLE.
     ResumeStable(Suspension),
-    /// Down, from GMS at a merge: so much was sent by these members, whose windows go on where they
-    /// are. What is missing of it is asked for.
-    SentSoFar(Digest),
-    /// Up, from STABLE in views with members of other toolkits: as `Stable`.
+    /// Down, from GMS at a merge and from RSVP during a flush: the highest sequence numbers that
+    /// these members have sent. Their windows keep their position, and request the missing
+    /// messages.
+    HighestSent(Digest),
+    /// Up, from STABLE in views with JGroups members: same content as `Stable`.
     StableEverywhere(Digest),
-    /// Up, from reliable multicast: this member asks for multicasts that are gone here.
-    AskedForStable(Uuid),
+    /// Up, from reliable multicast: the given member requested multicasts that this member has
+    /// already purged.
+    PurgedRequested(Uuid),
 }
 
 /// Agreeing on delivered messages before a view is installed.
 #[derive(Clone, Debug)]
 pub enum FlushEvent {
-    /// Down, from GMS: this view is accepted, and waits until those that stay agree on the last
-    /// messages of those that do not. Answered by `Repaired`.
+    /// Down, from GMS: this view is accepted, and waits until the surviving members agree on the
+    /// tails of the departed ones. Completes with `Repaired`.
     Freeze {
         /// The view.
         view: Arc<View>,
-        /// They also agree on their own messages, and wait so long for who says nothing: the change
-        /// of the view is synchronous.
+        /// Set if the view change is synchronous: the surviving members also agree on their own
+        /// messages, and wait this long for a member that does not respond.
         synchronous: Option<Duration>,
     },
     /// Up, from reliable multicast: the frozen view may be installed.
     Repaired {
-        /// Which.
+        /// The id of the view.
         view: ViewId,
-        /// All agree, where they were to agree on everything. If not, nobody answered in time.
+        /// For a synchronous view change, whether all members agreed. `false` means that no
+        /// response arrived in time.
         agreed: bool,
     },
-    /// Down, from GMS: a view was installed, and the application knows. What was held back for a
-    /// synchronous change of the view goes on.
+    /// Down, from GMS: a view was installed and reported to the application. Releases the messages
+    /// that were held for a synchronous view change.
     Thaw,
-    /// Down, from GMS: the frozen view is a merged one, which no other replaces, and the next is due.
+    /// Down, from GMS: the next view is due, but cannot replace the frozen view because that is a
+    /// merge view.
     ViewOvertaken,
     /// Down, from SEQUENCER: some members deliver a message in the installed view, and others
     /// delivered it before that view.
     DeliveredInAnotherView,
-    /// Up, from reliable multicast: these hold up a synchronous change of the view.
-    HoldsUpView(Vec<Uuid>),
-    /// Up, from reliable multicast: these survivors do not seem to know the frozen view.
-    MissesView(Vec<Uuid>),
+    /// Up, from reliable multicast: these members block a synchronous view change.
+    ViewBlockedBy(Vec<Uuid>),
+    /// Up, from reliable multicast: these surviving members appear not to have received the frozen
+    /// view.
+    ViewMissingAt(Vec<Uuid>),
 }
 
 /// Synchronous sends and their acknowledgements.
 #[derive(Clone, Debug)]
 pub enum AckEvent {
-    /// Down, from the entry layer, again and again before a leave: this member (`None`: every member) is
-    /// asked to confirm what was sent to it until the first of these events.
+    /// Down, from the admission layer, repeatedly before a leave: asks the given member (`None`:
+    /// every member) to confirm the messages sent to it before the first such event.
     Confirm(Option<Uuid>),
-    /// Down, from the entry layer: the application cancelled this call after it had ended, and so
-    /// has not seen its outcome.
+    /// Down, from the admission layer: the application cancelled this operation after it had
+    /// completed, and so has not seen its outcome.
     OutcomeDiscarded(OpId),
-    /// Down, from RSVP: these members have not acknowledged a synchronous send for a while; from
-    /// flow control: they owe credit. The reliable layers remind them of what they may miss.
+    /// Down, from RSVP or flow control: an acknowledgement of a synchronous send, or credit, is
+    /// overdue from these members. The reliable layers remind them of messages that they may have
+    /// missed.
     Unacknowledged(Vec<Uuid>),
-    /// Up, from the reliable layers: a message of `from` that asks for an acknowledgement under this
-    /// id is in the window, all fragments of it, perhaps behind others that are missing.
+    /// Up, from the reliable layers: a message that requests an acknowledgement is in the window,
+    /// with all its fragments. Earlier messages may still be missing.
     SyncArrived {
         /// Its sender.
         from: Uuid,
-        /// The id, as it travelled.
+        /// The id in the RSVP header.
         id: i16,
     },
-    /// Down, from RSVP: these members have not acknowledged our message of this id for a while. It
-    /// goes out to them again.
+    /// Down, from RSVP: retransmits a synchronous send to the members whose acknowledgement is
+    /// overdue.
     RepeatSync {
-        /// The id, as it travels.
+        /// The id in the RSVP header.
         id: i16,
-        /// Who is missing.
+        /// The members that have not acknowledged.
         to: Vec<Uuid>,
     },
-    /// Down, from the entry layer to RSVP: the call `op` waits until everybody has delivered what
-    /// anybody has multicast so far.
+    /// Down, from the admission layer to RSVP: starts an operation that waits until all members
+    /// have delivered all multicasts sent so far by any member.
     Flush {
-        /// The call.
+        /// The operation.
         op: OpId,
-        /// When the wait ends; `None`: never.
+        /// The deadline; `None` waits indefinitely.
         until: Option<crate::Time>,
     },
-    /// Up, from the reliable layers: our message of this id, and all before it, have arrived, though
-    /// nobody acknowledged it to RSVP.
+    /// Up, from the reliable layers: a synchronous send of this member and all earlier messages
+    /// have arrived, although RSVP has no acknowledgement.
     SyncCovered {
-        /// The id, as it travelled.
+        /// The id in the RSVP header.
         id: i16,
-        /// At whom; `None`: at every member of the view.
+        /// The member at which they arrived; `None` means every member of the view.
         by: Option<Uuid>,
     },
 }
@@ -244,25 +254,25 @@ pub enum AckEvent {
 /// Backpressure, and the withdrawal of queued messages.
 #[derive(Clone, Debug)]
 pub enum FlowEvent {
-    /// Down, from the stack: a call of the own application began to wait (`true`) or none waits
-    /// any more (DECISIONS 16).
+    /// Down, from the admission layer: whether any operation of the local application is pending.
+    /// Emitted when that changes.
     CallsPending(bool),
     /// Down, from the stack: see [`crate::Command::Overrun`].
     Overrun(u64),
-    /// Down, from the entry layer: whoever holds a message of this call that was not admitted yet
-    /// takes it back and resolves its token.
+    /// Down, from the admission layer: the layer that holds a message of this operation withdraws
+    /// it and resolves its token, unless it was already admitted.
     Withdraw {
-        /// The call.
+        /// The operation.
         op: OpId,
-        /// Why.
+        /// The reason.
         cause: Withdrawal,
     },
-    /// Up, from flow control and RSVP: a line that was full takes messages again.
+    /// Up, from flow control and RSVP: a queue that was full accepts messages again.
     Writable,
-    /// Up, from reliable multicast: so much of what this member multicast is not stable that no
-    /// more may follow (`full`), or again there is room.
+    /// Up, from reliable multicast: this member's send window became full of unstable multicasts,
+    /// or has capacity again.
     OwnWindow {
-        /// No multicast may be admitted.
+        /// Whether the window is full, so that no multicast may be admitted.
         full: bool,
     },
 }
@@ -288,22 +298,23 @@ pub enum StateEvent {
         /// The author's own sequence number.
         seqno: i64,
     },
-    /// Down, from the entry layer to state transfer: fetch a state.
+    /// Down, from the admission layer to state transfer: fetches a state.
     FetchState(FetchState),
-    /// Down, from the entry layer to state transfer: the application's answer to a request.
+    /// Down, from the admission layer to state transfer: the application's response to a request.
     AnswerState(AnswerState),
-    /// Down, from the entry layer to state transfer: how far the application has taken a state.
+    /// Down, from the admission layer to state transfer: the application's progress in receiving a
+    /// state.
     TakeState(TakeState),
 }
 
-/// Why members are looked for.
+/// The purpose of a discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
-    /// GMS, to join.
+    /// GMS is joining a group.
     Join,
-    /// MERGE3, to announce the own view.
+    /// MERGE3 is announcing the installed view.
     Merge,
-    /// The transport, to learn addresses.
+    /// The transport is resolving physical addresses.
     Addresses,
 }
 
@@ -312,18 +323,18 @@ pub enum Purpose {
 pub struct Found {
     /// The member.
     pub member: Uuid,
-    /// It is in a group.
+    /// Whether it has joined a group.
     pub server: bool,
-    /// It is the coordinator of its group.
+    /// Whether it is the coordinator of its group.
     pub coordinator: bool,
-    /// It said so itself; else another member did.
+    /// Whether the member itself sent this information.
     pub first_hand: bool,
-    /// Where it is, if it said so.
+    /// Its physical address, if the response included one.
     pub physical: Option<SocketAddr>,
 }
 
 impl Found {
-    /// From discovery data that `src` sent; `None` if it describes no member identity.
+    /// Converts discovery data received from `src`. Returns `None` if the data has no member UUID.
     #[must_use]
     pub fn from_ping(src: Uuid, p: &PingData) -> Option<Self> {
         let member = p.sender.as_ref()?.uuid()?;
@@ -338,7 +349,7 @@ impl Found {
 }
 
 impl Event {
-    /// [`StateEvent::Skipped`] for one multicast.
+    /// Creates a [`StateEvent::Skipped`] for one multicast.
     pub(crate) fn skipped(of: Uuid, seqno: i64) -> Self {
         Event::State(StateEvent::Skipped { of, after: seqno.saturating_sub(1), last: seqno })
     }

@@ -1,11 +1,11 @@
-//! One member's protocols and the loop that runs them.
+//! The protocol stack of one member, and the loop that runs it.
 //!
-//! A *turn* is any number of inputs ([`Stack::submit`], [`Stack::receive`]), then [`Stack::advance`]
-//! for timers, then [`Stack::end_turn`], then the drain of [`Stack::poll_net`] and
-//! [`Stack::poll_app`]. Nothing observable depends on anything but these calls and their order.
+//! A driver calls a stack in *turns*. A turn consists of any number of inputs ([`Stack::submit`],
+//! [`Stack::receive`]), then [`Stack::advance`] to fire timers, then [`Stack::end_turn`], and
+//! finally draining [`Stack::poll_net`] and [`Stack::poll_app`]. The stack's behaviour depends only
+//! on these calls and their order.
 
 pub mod app;
-mod awake;
 pub mod context;
 pub mod event;
 #[cfg(feature = "mutants")]
@@ -17,8 +17,10 @@ pub mod protocol;
 pub mod provider;
 pub mod query;
 pub mod queued;
+mod routes;
 mod run;
 pub mod size;
+mod stall_clock;
 #[cfg(test)]
 mod tests;
 pub mod timers;
@@ -28,7 +30,7 @@ pub(crate) use run::{Loopback, Work};
 
 use crate::types::send;
 use crate::{Facility, FlowEvent, MembershipEvent, MessageBatch, ServiceId};
-use awake::Awake;
+use stall_clock::StallClock;
 
 use crate::stack::net::{NetEvent, NetOp};
 use crate::stack::protocol::Interests;
@@ -48,31 +50,32 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// What a stack must be told of its surroundings.
+/// The environment in which a stack runs.
 #[derive(Clone, Debug)]
 pub struct Env {
-    /// The member's identity; fresh for every incarnation.
+    /// The member's UUID, which must be new for every incarnation.
     pub local: Uuid,
     /// Its logical name.
     pub name: Arc<str>,
-    /// Where its transport receives.
+    /// The address on which its transport receives.
     pub physical: SocketAddr,
-    /// Seeds all randomness of the stack.
+    /// The seed for all randomness of the stack.
     pub seed: u64,
-    /// Whether facts are collected for [`Stack::poll_trace`].
+    /// Whether to collect trace events for [`Stack::poll_trace`].
     pub tracing: bool,
 }
 
-/// One member: protocols, timers, queues.
+/// The protocols, timers and queues of one member.
 pub struct Stack {
     layers: Vec<Box<dyn Protocol>>,
     info: Vec<LayerInfo>,
+    routes: routes::Routes,
     work: Vec<Work>,
     pub(crate) inner: Inner,
     started: bool,
 }
 
-/// What the run loop needs to know of a layer without entering it.
+/// The parts of a layer's [`Spec`](crate::Spec) that the run loop uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LayerInfo {
     name: &'static str,
@@ -81,7 +84,7 @@ pub(crate) struct LayerInfo {
     marks: Marks,
 }
 
-/// Everything a layer reaches through [`crate::Cx`].
+/// The state that a layer accesses through [`crate::Cx`].
 pub(crate) struct Inner {
     pub(crate) group: Group,
     /// The layer that takes the application's commands: admission, or else the top layer.
@@ -90,18 +93,18 @@ pub(crate) struct Inner {
     pub(crate) services: Vec<(ServiceId, usize)>,
     pub(crate) changes: Vec<GroupChange>,
     pub(crate) out: Vec<Work>,
-    /// The place of the last message that went down, for the next one.
+    /// The allocation of the last message that went down, kept for reuse.
     pub(crate) spare: Option<Box<crate::Message>>,
     pub(crate) loopback: VecDeque<(usize, Loopback)>,
     pub(crate) timers: Timers,
-    pub(crate) awake: Awake,
+    pub(crate) stall_clock: StallClock,
     pub(crate) rng: Rng,
     pub(crate) net: VecDeque<NetOp>,
     pub(crate) app: VecDeque<AppEvent>,
     pub(crate) tracing: bool,
     pub(crate) traces: VecDeque<(Time, Trace)>,
     pub(crate) dropped: [u64; DropReason::COUNT],
-    pub(crate) strangers: ForeignTrafficLog,
+    pub(crate) foreign_traffic: ForeignTrafficLog,
     pub(crate) tokens_made: u64,
     pub(crate) tokens_resolved: u64,
     #[cfg(feature = "mutants")]
@@ -116,11 +119,15 @@ impl core::fmt::Debug for Stack {
 }
 
 impl Stack {
-    /// A stack of these layers, bottom first. At most 255.
+    /// Creates a stack of these layers, bottom first.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless there are 1 to 255 layers.
     #[must_use]
     pub fn new(layers: Vec<Box<dyn Protocol>>, env: Env) -> Stack {
         assert!(!layers.is_empty() && layers.len() < 256, "a stack has 1 to 255 layers");
-        let info = layers
+        let info: Vec<LayerInfo> = layers
             .iter()
             .map(|l| {
                 let s = l.spec();
@@ -139,8 +146,10 @@ impl Stack {
                 }
             }
         }
+        let interests: Vec<Interests> = info.iter().map(|i| i.interests).collect();
         Stack {
             layers,
+            routes: routes::Routes::new(&interests),
             info,
             work: Vec::new(),
             inner: Inner {
@@ -152,14 +161,14 @@ impl Stack {
                 spare: None,
                 loopback: VecDeque::new(),
                 timers: Timers::default(),
-                awake: Awake::default(),
+                stall_clock: StallClock::default(),
                 rng: Rng::new(env.seed),
                 net: VecDeque::new(),
                 app: VecDeque::new(),
                 tracing: env.tracing,
                 traces: VecDeque::new(),
                 dropped: [0; DropReason::COUNT],
-                strangers: ForeignTrafficLog::default(),
+                foreign_traffic: ForeignTrafficLog::default(),
                 tokens_made: 0,
                 tokens_resolved: 0,
                 #[cfg(feature = "mutants")]
@@ -169,7 +178,7 @@ impl Stack {
         }
     }
 
-    /// A request of the application.
+    /// Processes a command of the application.
     pub fn submit(&mut self, now: Time, cmd: Command) {
         self.wake(now);
         match cmd {
@@ -203,9 +212,8 @@ impl Stack {
         self.run(now);
     }
 
-    /// Requests of the application to send these messages, one after the other. As
-    /// [`Stack::submit`] of each, but our own copies come back when all of them have left, many in
-    /// one batch.
+    /// Sends these messages in order. Equivalent to calling [`Stack::submit`] for each, except that
+    /// loopback is deferred until all are sent, and is batched.
     pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = send::SendRequest>) {
         let mut payloads: Vec<Bytes> = Vec::new();
         self.wake(now);
@@ -238,11 +246,11 @@ impl Stack {
     }
 
     fn send_run(&mut self, now: Time, payloads: Vec<Bytes>) {
-        let row = MessageRun::sent(self.inner.group.local, payloads);
-        match row.len() {
+        let run = MessageRun::sent(self.inner.group.local, payloads);
+        match run.len() {
             0 => return,
-            1 => self.send_apart(row),
-            _ => self.work.push(Work::Sends(row)),
+            1 => self.send_individually(run),
+            _ => self.work.push(Work::Sends(run)),
         }
         self.work_off(now, &mut 0);
     }
@@ -255,7 +263,7 @@ impl Stack {
         self.work.push(Work::Event(from, dir, ev));
     }
 
-    /// Something arrived from the network.
+    /// Processes input from the network.
     pub fn receive(&mut self, now: Time, ev: NetEvent) {
         if !self.started {
             return;
@@ -265,8 +273,8 @@ impl Stack {
         self.run(now);
     }
 
-    /// Sets an event travelling from layer position `from` (exclusive going down, inclusive going
-    /// up), as if a layer there had raised it. For tests and fault injection.
+    /// Injects an event at layer index `from` (exclusive going down, inclusive going up), as if a
+    /// layer had raised it. For tests and fault injection.
     #[doc(hidden)]
     pub fn inject_event(&mut self, now: Time, from: usize, dir: Dir, ev: Event) {
         self.wake(now);
@@ -274,21 +282,21 @@ impl Stack {
         self.run(now);
     }
 
-    /// Applies a write to the group, as its writer would. For tests and fault injection.
+    /// Applies a write to the group state directly. For tests and fault injection.
     #[doc(hidden)]
     pub fn inject_change(&mut self, change: GroupChange) {
         self.inner.group.apply(change);
     }
 
-    /// Fires what is due. `input_left`: received input is still waiting, so timers that judge peers
-    /// hold back (DECISIONS 18).
+    /// Fires the timers that are due. Set `input_left` if received input is still queued; this
+    /// defers the timers of layers with [`Interests::deferrable_timers`].
     pub fn advance(&mut self, now: Time, input_left: bool) {
         self.wake(now);
         let horizon = self.inner.timers.horizon();
         loop {
             let info = &self.info;
             let due = self.inner.timers.take_due(now, horizon, |layer| {
-                !(input_left && info[layer].interests.patient_timers)
+                !(input_left && info[layer].interests.deferrable_timers)
             });
             let Some((layer, key)) = due else { break };
             self.work.push(Work::Timer(layer, key));
@@ -296,66 +304,66 @@ impl Stack {
         }
     }
 
-    /// Takes note of the time of an input.
+    /// Records the time of an input, and traces a preceding stall.
     fn wake(&mut self, now: Time) {
-        let Inner { awake, timers, tracing, traces, .. } = &mut self.inner;
-        let stalled = awake.wake(now, timers.next_deadline());
+        let Inner { stall_clock, timers, tracing, traces, .. } = &mut self.inner;
+        let stalled = stall_clock.wake(now, timers.next_deadline());
         if let Some(time) = stalled.filter(|_| *tracing) {
             traces.push_back((now, Trace::Stalled { time }));
         }
     }
 
-    /// How long this process was not run although it had something to do, in all: a starved host, a
-    /// stopped process. Delays below a quarter of a second are not counted.
+    /// Returns the total time for which this process did not run although a timer was due, because
+    /// the host was overloaded or the process was suspended. Delays below 250 ms are not counted.
     #[must_use]
     pub fn stalled(&self) -> Duration {
-        self.inner.awake.stalled()
+        self.inner.stall_clock.stalled()
     }
 
-    /// Ends the turn: layers acknowledge and report what they held back for it, and the transport
-    /// closes its frames. Call before draining [`Stack::poll_net`].
+    /// Ends the turn: layers send the acknowledgements and reports that they have deferred, and the
+    /// transport closes its frames. Call it before draining [`Stack::poll_net`].
     pub fn end_turn(&mut self, now: Time) {
-        for layer in (0..self.layers.len()).rev() {
-            if self.info[layer].interests.end_turn {
-                self.work.push(Work::EndTurn(layer));
-                self.run(now);
-            }
+        let mut from = self.layers.len();
+        while let Some(&routes::Hop { layer, .. }) = self.routes.end_turn.below(from).first() {
+            from = layer;
+            self.enter_end_turn(now, layer);
+            self.run(now);
         }
     }
 
-    /// The next thing to do on the network.
+    /// Returns the next network operation.
     pub fn poll_net(&mut self) -> Option<NetOp> {
         self.inner.net.pop_front()
     }
 
-    /// The next thing to tell the application.
+    /// Returns the next event for the application.
     pub fn poll_app(&mut self) -> Option<AppEvent> {
         self.inner.app.pop_front()
     }
 
-    /// As [`Stack::poll_app`], if the next thing is wanted.
+    /// Like [`Stack::poll_app`], but only if `wanted` accepts the next event.
     pub fn poll_app_if(&mut self, wanted: impl FnOnce(&AppEvent) -> bool) -> Option<AppEvent> {
         self.inner.app.front().is_some_and(wanted).then(|| self.poll_app())?
     }
 
-    /// The next fact, if facts are collected.
+    /// Returns the next trace event, if tracing is enabled.
     pub fn poll_trace(&mut self) -> Option<(Time, Trace)> {
         self.inner.traces.pop_front()
     }
 
-    /// When [`Stack::advance`] has something to do next.
+    /// Returns the time at which [`Stack::advance`] must be called next.
     #[must_use]
     pub fn poll_deadline(&self) -> Option<Time> {
         self.inner.timers.next_deadline()
     }
 
-    /// The facts of the group.
+    /// Returns the group state.
     #[must_use]
     pub fn group(&self) -> &Group {
         &self.inner.group
     }
 
-    /// This member.
+    /// Returns this member's UUID.
     #[must_use]
     pub fn local(&self) -> Uuid {
         self.inner.group.local
@@ -375,14 +383,16 @@ impl Stack {
         layers.filter_map(|p| Reply::collect(&query, |q| p.answer(q, &self.inner.group))).collect()
     }
 
-    /// Everything on which the later behaviour of this stack depends, as text, between two turns: two
-    /// stacks of one kind that write the same behave alike from then on. Timers are written in the
-    /// order in which they fire. What was dropped, and what was heard of strangers, is only counted
-    /// and left out.
+    /// Writes, as text, all state that determines the stack's future behaviour. Call it between
+    /// turns.
+    ///
+    /// Two stacks of the same configuration that write the same text behave identically from then
+    /// on. Timers are written in firing order. Drop counters and the foreign traffic log do not
+    /// affect behaviour, and are omitted.
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Returns any error of `out`.
     pub fn write_state(&self, out: &mut dyn core::fmt::Write) -> core::fmt::Result {
         let Inner { group, changes, out: emitted, loopback, timers, rng, net, app, .. } =
             &self.inner;
@@ -401,31 +411,31 @@ impl Stack {
         }
     }
 
-    /// Switches a deliberate fault on.
+    /// Enables a deliberate bug.
     #[cfg(feature = "mutants")]
     pub fn enable_mutant(&mut self, m: crate::stack::mutants::Mutant) {
         self.inner.mutant = Some(m);
     }
 
-    /// How often something was dropped for this reason.
+    /// Returns the number of drops for this reason.
     #[must_use]
     pub fn dropped(&self, why: DropReason) -> u64 {
         self.inner.dropped[why as usize]
     }
 
-    /// What was heard of processes that are not of this group.
+    /// Returns the foreign traffic log.
     #[must_use]
-    pub fn strangers(&self) -> &ForeignTrafficLog {
-        &self.inner.strangers
+    pub fn foreign_traffic(&self) -> &ForeignTrafficLog {
+        &self.inner.foreign_traffic
     }
 
-    /// Tokens made and not yet resolved.
+    /// Returns the number of unresolved tokens.
     #[must_use]
     pub fn tokens_outstanding(&self) -> u64 {
         self.inner.tokens_made - self.inner.tokens_resolved
     }
 
-    /// Names of the layers, bottom first.
+    /// Returns the names of the layers, bottom first.
     pub fn layer_names(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.info.iter().map(|i| i.name)
     }

@@ -1,65 +1,68 @@
-//! Deliberately wrong protocols. Each is switched on by name in a stack that the simulator builds
-//! (`Stack::enable_mutant`), and each must be caught by an oracle. Compiled only with the feature
-//! `mutants`.
+//! Deliberate protocol bugs for mutation testing. The simulator enables one by name
+//! (`Stack::enable_mutant`), and an oracle must detect it. Compiled only with the `mutants`
+//! feature.
 
 use crate::Cx;
 use crate::wire::SeqnoPair;
 
-/// A fault that somebody could have written.
+/// A plausible protocol bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Mutant {
-    /// MFC and UFC grant what was consumed twice over: receivers are overrun.
+    /// MFC and UFC grant twice the consumed bytes, so receivers are overrun.
     CreditsGrantedTwice,
-    /// NAKACK2 purges at every stability what it has delivered, not what is stable.
+    /// NAKACK2 purges all delivered messages on each stability event, instead of only the stable
+    /// ones.
     WindowPurgedTooEarly,
     /// GMS acknowledges every third view without installing it.
     ViewSkipped,
-    /// GMS applies the difference between two views to whatever view it has.
+    /// GMS applies a delta view to its current view, even if that is not the delta's base.
     DeltaOnWrongBase,
-    /// GMS installs views at once: nobody repairs tails.
+    /// GMS installs views immediately, without tail repair.
     TailsNotRepaired,
-    /// In tail repair, whoever decides does so at once, whatever the others have.
+    /// The decider of a tail repair decides immediately, without the other members' reports.
     ReportsNotAwaited,
-    /// GMS installs a view that waits for tail repair when another one takes its place.
+    /// GMS installs a view that is waiting for tail repair when another view replaces it.
     ReplacedViewInstalled,
-    /// With view synchrony, what the others send is delivered while a view waits.
+    /// With view synchrony, messages of other members are delivered while a view is pending.
     NotHeldBackForView,
-    /// With view synchrony, whoever decides takes what it has of the others for all that they sent.
+    /// With view synchrony, the decider assumes that it already has all messages of the surviving
+    /// members.
     SurvivorsNotAsked,
-    /// A part of a split group hands members into a merge that did not answer.
+    /// A partition contributes members to a merge although they did not respond.
     SilentMergedIn,
-    /// Members hand a digest into a merge that is ahead of what they sent.
+    /// Members contribute a merge digest that is ahead of the messages they sent.
     MergeDigestTooHigh,
-    /// Members hand a digest into a merge that does not cover what they sent before it.
+    /// Members contribute a merge digest that does not cover the messages they sent before it.
     MergeDigestTooLow,
-    /// Who gives its state says with it what it has delivered by then, not what it had at the cut.
+    /// A state provider sends its current digest with the state, instead of the digest at the cut.
     StateCutTooLate,
-    /// VERIFY_SUSPECT2 does not withdraw a suspicion of who answers.
+    /// VERIFY_SUSPECT2 does not withdraw the suspicion of a member that responds.
     SuspicionKept,
-    /// VERIFY_SUSPECT2 does not wait for an answer.
+    /// VERIFY_SUSPECT2 does not wait for a response.
     SuspicionUnverified,
-    /// PRIMARY calls any view primary to which all its members agree.
+    /// PRIMARY declares any view primary on which all its members agree.
     MinorityIsPrimary,
-    /// SEQUENCER does not forward again what the former sequencer had not ordered.
+    /// SEQUENCER does not forward again the messages that the previous sequencer left unordered.
     ForwardedOnce,
-    /// With SEQUENCER every member multicasts its own messages itself, and all deliver them as they come.
+    /// With SEQUENCER, every member multicasts its own messages, and all deliver them in arrival
+    /// order.
     EverybodyOrders,
-    /// COUNTER answers before its backups have what it says.
+    /// COUNTER responds before its backups have the update.
     AnsweredBeforeBackup,
-    /// A call goes on waiting for members that a merge brought back.
+    /// An RPC keeps waiting for members that a merge brought back.
     MergedTargetsAwaited,
-    /// An error counts as one of the values that a call waits for.
+    /// An error response counts as one of the values that an RPC waits for.
     ErrorCountsAsValue,
-    /// A call to most of the members is a multicast, which joiners get too.
+    /// An RPC to most of the members is sent as a multicast, which joining members receive too.
     SubsetIsMulticast,
-    /// COUNTER carries out again what it is asked again.
+    /// COUNTER executes a repeated request again.
     RequestsForgotten,
-    /// The first fragments of a message that straddles a merge are not sent again.
+    /// The first fragments of a message that straddles a merge are not retransmitted.
     FragmentsNotRepeated,
-    /// LOCK grants when the first member of a view has said what it holds.
+    /// LOCK starts granting as soon as one member of a view has reported the locks that it holds.
     ClaimsNotAwaited,
-    /// LOCK keeps what it holds when it can no longer trust its view to be the primary one.
+    /// LOCK keeps its locks after the lease on the primary view has expired.
     LockOutlivesLease,
     /// An acknowledgement covers only the earlier messages that took the same path.
     AckCoversOnePath,
@@ -68,7 +71,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// All of them.
+    /// All mutants.
     pub const ALL: [Mutant; 28] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
@@ -100,7 +103,7 @@ impl Mutant {
         Mutant::TailNotConfirmed,
     ];
 
-    /// Its name on command lines.
+    /// Returns the name used on command lines.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -135,14 +138,14 @@ impl Mutant {
         }
     }
 
-    /// The one of this name.
+    /// Returns the mutant with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Mutant> {
         Mutant::ALL.into_iter().find(|m| m.name() == name)
     }
 }
 
-/// The entry of a member in the digest of a merge, as the mutants have it.
+/// Returns a member's entry in a merge digest, as distorted by the enabled mutant.
 pub(crate) fn merge_digest(e: SeqnoPair, cx: &Cx<'_>) -> SeqnoPair {
     const AHEAD: i64 = 3;
     if cx.mutant(Mutant::MergeDigestTooHigh) {

@@ -1,5 +1,5 @@
-//! The lower boundary of a stack: frames of messages and connections of the failure detector. What
-//! they are as bytes is the business of the edge ([`crate::node`]).
+//! The lower boundary of a stack: frames of messages, and the streams that layers own. The edge
+//! ([`crate::node`]) converts them to and from bytes.
 
 use super::provider::ProviderRequest;
 use crate::wire::ProtId;
@@ -8,103 +8,103 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// An address as peers are compared: the scope of an IPv6 address is only locally meaningful.
+/// Removes the IPv6 scope from an address, for comparing peers. A scope is meaningful only on the
+/// local host.
 #[must_use]
 pub fn without_scope(at: SocketAddr) -> SocketAddr {
     SocketAddr::new(at.ip(), at.port())
 }
 
-/// Names a stream connection of one node, for its lifetime.
+/// Identifies a stream connection. Ids are unique for the lifetime of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// What a stack wants done on the network.
+/// A network operation requested by a stack.
 #[derive(Debug)]
 pub enum NetOp {
-    /// Send messages in one packet.
+    /// Sends messages in one packet.
     Frame(OutFrame),
-    /// The same of two or more that are a row.
+    /// Sends a run of two or more multicasts in one packet.
     Run(OutRun),
     /// An operation on the streams of the layer with this protocol id.
     Stream(ProtId, StreamOp),
-    /// Work for the discovery provider of the layer with this protocol id. A refresh is answered by
-    /// [`NetEvent::Lookup`].
+    /// A request for the discovery provider of the layer with this protocol id. A refresh completes
+    /// with [`NetEvent::Lookup`].
     Provider(ProtId, ProviderRequest),
-    /// Connections to addresses outside this list are no longer needed (after a view change).
+    /// Closes the connections to all peers outside this list, after a view change.
     RetainPeers(Vec<SocketAddr>),
-    /// The member has left: send what is queued, then close everything gracefully.
+    /// Sends the queued data and closes all connections gracefully, after the member has left.
     Shutdown,
-    /// MPING: multicast this request on discovery's own group.
+    /// Multicasts a request to the discovery address of MPING.
     Discovery(wire::Message),
 }
 
 /// A packet to send.
 #[derive(Debug)]
 pub struct OutFrame {
-    /// Where it goes.
+    /// The network destination.
     pub route: Route,
-    /// Destination written in the packet; `None`: the group.
+    /// The destination address written in the packet; `None` for the group.
     pub dest: Option<wire::Address>,
-    /// Source of all messages that name none.
+    /// The source of all messages that have none of their own.
     pub src: Uuid,
-    /// Cluster name.
+    /// The cluster name.
     pub cluster: Bytes,
-    /// The messages. The first may be alone: then the packet is not a list.
+    /// The messages. A single message is encoded on its own rather than as a list.
     pub messages: Vec<Message>,
 }
 
-/// A packet with a row of multicasts to send.
+/// A packet to send that holds a run of multicasts.
 #[derive(Debug)]
 pub struct OutRun {
-    /// Where it goes.
+    /// The network destination.
     pub route: Route,
-    /// What all messages of it have in common.
+    /// The fields that all its messages share.
     pub start: wire::RunStart,
-    /// What they carry.
+    /// The payloads.
     pub payloads: Vec<Bytes>,
 }
 
-/// Where a packet goes.
+/// The network destination of a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
     /// To the group's multicast address.
     Multicast,
     /// To one peer.
     Peer(SocketAddr),
-    /// A copy to each of these.
+    /// To each of these peers.
     Peers(Vec<SocketAddr>),
 }
 
-/// What the network did.
+/// Network input for a stack.
 #[derive(Debug)]
 pub enum NetEvent {
     /// A packet arrived.
     Frame {
-        /// The packet, decoded.
+        /// The decoded packet.
         frame: wire::Frame,
-        /// From which address, where the transport knows it.
+        /// The source address, if the transport knows it.
         from: Option<SocketAddr>,
     },
-    /// A packet arrived that is a row of multicasts.
+    /// A packet arrived that holds a run of multicasts.
     Run {
-        /// What they have in common.
+        /// The fields that all its messages share.
         start: wire::RunStart,
-        /// What they carry.
+        /// The payloads.
         payloads: Vec<Bytes>,
-        /// From which address, where the transport knows it.
+        /// The source address, if the transport knows it.
         from: Option<SocketAddr>,
     },
-    /// Bytes arrived that are no packet.
+    /// Bytes arrived that are not a valid packet.
     Undecodable {
-        /// What is wrong with them.
+        /// The decode error.
         error: wire::DecodeError,
-        /// From where.
+        /// The source address, if known.
         from: Option<SocketAddr>,
     },
-    /// Nobody listens at this address: it refused a connection. `None`: no other member is on the
-    /// hub that joins the members of one process.
+    /// This address refused a connection. `None` means that the in-process hub has no other member.
     ConnectionRefused(Option<SocketAddr>),
-    /// MPING: a request came on discovery's own group.
+    /// A request arrived on the discovery address of MPING.
     Discovery(wire::Message),
     /// An event on the streams of the layer with this protocol id.
     Stream(ProtId, StreamEvent),
@@ -130,7 +130,7 @@ pub struct Listener {
 /// connection, whichever of them opened it. It is closed when neither side uses it.
 #[derive(Debug)]
 pub enum StreamOp {
-    /// Opens a handle to a peer's listener. Answered by [`StreamEvent::Connected`] or
+    /// Opens a handle to a peer's listener. Completes with [`StreamEvent::Connected`] or
     /// [`StreamEvent::Failed`].
     Connect {
         /// The handle, chosen by the layer.
@@ -171,7 +171,7 @@ pub enum StreamEvent {
     Failed {
         /// The handle.
         conn: ConnId,
-        /// Whether the peer's host refused it, rather than not answering.
+        /// Whether the peer's host refused the connection, as opposed to not responding.
         refused: bool,
     },
     /// A frame arrived.
@@ -185,18 +185,18 @@ pub enum StreamEvent {
     Closed {
         /// The handle.
         conn: ConnId,
-        /// Whether the peer announced the end.
+        /// Whether the peer announced the close.
         graceful: bool,
     },
 }
 
-/// How members reach each other.
+/// The kind of network over which members communicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransportKind {
     /// Datagrams, with IP multicast.
     Udp,
     /// Streams, one per pair of members.
     Tcp,
-    /// A hub inside one process; behaves as datagrams with multicast.
+    /// A hub inside one process, which behaves like datagrams with multicast.
     InProcess,
 }

@@ -14,6 +14,7 @@ fn visit(layer: &mut dyn Protocol, dir: Dir, src: Uuid, m: &mut Message, cx: &mu
     }
 }
 
+#[inline(never)]
 pub(super) fn down(layer: &mut dyn Protocol, m: &mut Message, cx: &mut Cx<'_>) -> Flow {
     let flow = visit(layer, Dir::Down, cx.local(), m, cx);
     if flow == Flow::Stop {

@@ -1,8 +1,8 @@
-//! What a protocol is, and what it can reach while it runs.
+//! The [`Protocol`] trait, and the static description of a protocol.
 //!
-//! A protocol is entered by the stack's run loop, never by another protocol, and never while it is
-//! running. Whatever it emits through [`Cx`] is processed after it returns: emissions in order, then
-//! the message it let pass, then older work.
+//! Only the stack's run loop calls a protocol, and never reentrantly. Output emitted through [`Cx`]
+//! is processed after the protocol returns: first its emissions in order, then the message that it
+//! passed on, then older work.
 
 use crate::stack::net::NetEvent;
 use crate::wire::ProtId;
@@ -12,32 +12,32 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// What became of a message or event that was offered to a layer.
+/// The result of offering a message or event to a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Flow {
-    /// It travels on.
+    /// The message or event travels on.
     Pass,
-    /// The layer took it (`mem::take`), or dropped it on purpose (`Cx::discard`).
+    /// The layer took it (`mem::take`), or dropped it deliberately (`Cx::discard`).
     Stop,
 }
 
-/// Which data messages a layer wants to see.
+/// The classes of data messages that a layer receives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Traffic {
-    /// None, beyond those with its own header.
+    /// Only messages with the layer's own header.
     #[default]
     None,
     /// Unicasts.
     Unicast,
     /// Multicasts.
     Multicast,
-    /// Both.
+    /// Unicasts and multicasts.
     Both,
 }
 
 impl Traffic {
-    /// Whether a message of this class is wanted.
+    /// Returns whether messages of this class are selected.
     #[must_use]
     pub fn wants(self, multicast: bool) -> bool {
         match self {
@@ -49,12 +49,12 @@ impl Traffic {
     }
 }
 
-/// What a layer wants to be entered for; everything else passes it by without a call.
+/// The inputs for which a layer is called. All others bypass it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Interests {
     /// Messages going down.
     pub down: Traffic,
-    /// Messages going up, beyond those with the layer's own header.
+    /// Messages going up, in addition to those with the layer's own header.
     pub up: Traffic,
     /// Messages going up with the header of this other protocol.
     pub up_with: Option<ProtId>,
@@ -66,12 +66,13 @@ pub struct Interests {
     pub consumed: bool,
     /// A call at the end of every turn, before the transport closes its frames.
     pub end_turn: bool,
-    /// The layer's timers do not fire in a turn that left received input unprocessed: they judge
-    /// peers, and the evidence may be in that input (DECISIONS 18).
-    pub patient_timers: bool,
+    /// Whether the layer's timers are deferred in a turn that leaves received input unprocessed.
+    /// Set it if the timers detect failures of peers, because that input may show that a peer is
+    /// alive.
+    pub deferrable_timers: bool,
 }
 
-/// What a layer offers to others; plans are checked against it.
+/// A function that a layer provides to other layers. Plan validation checks these dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum Facility {
@@ -100,17 +101,17 @@ pub enum Facility {
 /// A protocol's static description.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// JGroups' name.
+    /// The JGroups name.
     pub name: &'static str,
-    /// The id of its header; layers without header have none.
+    /// The protocol id of its header; `None` for a layer without a header.
     pub id: Option<ProtId>,
-    /// When it wants to be entered.
+    /// The inputs for which it is called.
     pub interests: Interests,
-    /// What it offers.
+    /// The facilities that it provides.
     pub provides: &'static [Facility],
-    /// What must be somewhere below it.
+    /// The facilities that a lower layer must provide.
     pub needs_below: &'static [Facility],
-    /// What must be somewhere above it.
+    /// The facilities that a higher layer must provide.
     pub needs_above: &'static [Facility],
 }
 
@@ -123,34 +124,38 @@ impl Spec {
     }
 }
 
-/// One layer of a stack. Its [`Debug`](core::fmt::Debug) form shows all of its state: it is compared where
-/// every order of events is explored (`Stack::write_state`).
+/// One layer of a stack.
+///
+/// Its [`Debug`](core::fmt::Debug) output must show all of its state, because exhaustive
+/// exploration of event orders compares states by that text (`Stack::write_state`).
 pub trait Protocol: core::fmt::Debug + Send + 'static {
-    /// Its description; asked once when the stack is built.
+    /// Returns the layer's static description. Called when the stack is built.
     fn spec(&self) -> Spec;
 
-    /// The stack starts. Layers start from the bottom up; the cluster name is set.
+    /// Called when the stack starts, bottom layer first. The cluster name is already set.
     fn start(&mut self, _cx: &mut Cx<'_>) {}
 
-    /// The member has left. Resolve every token that is still held.
+    /// Called after the member has left. The layer must resolve every token that it still holds.
     fn stop(&mut self, _cx: &mut Cx<'_>) {}
 
-    /// A message going down.
+    /// Handles a message going down.
     fn down(&mut self, _msg: &mut Message, _cx: &mut Cx<'_>) -> Flow {
         Flow::Pass
     }
 
-    /// Messages going up: remove what must not travel on. An empty batch goes no further.
+    /// Handles messages going up. The layer removes those that must not travel on; an empty batch
+    /// stops here.
     fn up(&mut self, _batch: &mut Batch, _cx: &mut Cx<'_>) {}
 
-    /// A row of multicasts going down. A layer that treats it as [`Protocol::down`] would treat each of
-    /// its messages saves their taking apart.
-    fn run_down(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+    /// Handles a run of multicasts going down. Implement it to avoid splitting the run. The effect
+    /// must equal that of [`Protocol::down`] on each message.
+    fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         RunFlow::Split
     }
 
-    /// A row of multicasts going up, as [`Protocol::up`] gets batches.
-    fn run_up(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+    /// Handles a run of multicasts going up. The effect must equal that of [`Protocol::up`] on a
+    /// batch of its messages.
+    fn run_up(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         RunFlow::Split
     }
 
@@ -176,28 +181,30 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
     /// layer must complete it, and must react to [`FlowEvent::Withdraw`](crate::FlowEvent).
     fn on_operation(&mut self, _operation: Operation, _cx: &mut Cx<'_>) {}
 
-    /// An event passing by.
+    /// Handles an event.
     fn on_event(&mut self, _dir: Dir, _ev: &Event, _cx: &mut Cx<'_>) -> Flow {
         Flow::Pass
     }
 
-    /// A timer of this layer is due.
+    /// Called when a timer of this layer is due.
     fn on_timer(&mut self, _key: TimerKey, _cx: &mut Cx<'_>) {}
 
-    /// Messages were consumed above.
-    fn on_consumed(&mut self, _what: &Consumed, _cx: &mut Cx<'_>) {}
+    /// Called when the application or a higher layer has consumed messages.
+    fn on_consumed(&mut self, _consumed: &Consumed, _cx: &mut Cx<'_>) {}
 
-    /// A token of this layer's own came back. The top layer is also told of every token of the
-    /// application, with the call's number as `key`.
-    fn on_sent(&mut self, _key: u64, _how: Result<(), SendRefusal>, _cx: &mut Cx<'_>) {}
+    /// Called when a token of this layer is resolved. The admission layer is also called for every
+    /// token of the application, with the operation id as `key`.
+    fn on_sent(&mut self, _key: u64, _result: Result<(), SendRefusal>, _cx: &mut Cx<'_>) {}
 
-    /// Something arrived from the network (bottom layer, and FD_SOCK2 for its connections).
+    /// Handles network input. The transport receives packets, and other layers receive the events
+    /// of their own streams, providers or discovery sockets.
     fn on_net(&mut self, _ev: NetEvent, _cx: &mut Cx<'_>) {}
 
-    /// The application asks for something (top layer only).
+    /// Handles a command of the application. Called only on the admission layer or, if there is
+    /// none, on the top layer.
     fn on_command(&mut self, _cmd: Command, _cx: &mut Cx<'_>) {}
 
-    /// The end of a turn.
+    /// Called at the end of each turn.
     fn end_turn(&mut self, _cx: &mut Cx<'_>) {}
 
     /// Replies to a query of another layer or of the driver. Returns `None` to leave the query to
@@ -206,6 +213,6 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
         None
     }
 
-    /// Reports counters and gauges by JGroups' attribute names where there is one.
+    /// Reports counters and gauges, under their JGroups attribute names where those exist.
     fn inspect(&self, _out: &mut dyn FnMut(&str, u64)) {}
 }

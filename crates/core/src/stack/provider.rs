@@ -9,7 +9,7 @@ use core::net::SocketAddr;
 /// The error of a provider. The driver logs it, and discovery continues with the last result.
 pub type ProviderError = alloc::boxed::Box<dyn core::error::Error + Send + Sync>;
 
-/// Tells discovery where members may be.
+/// A source of member addresses for discovery.
 ///
 /// The methods may block. A driver calls them on a worker thread, one at a time, so a slow store
 /// delays discovery but never a heartbeat. The simulator calls them in virtual time.
@@ -45,7 +45,7 @@ pub struct MemberRecord {
     pub coordinator: bool,
 }
 
-/// Work that a layer has for its provider.
+/// A request from a layer to its discovery provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProviderRequest {
     /// Publish the record, then look up its cluster.

@@ -101,7 +101,7 @@ pub enum Query<'a> {
     Syncs(&'a Reply<u64>),
     /// How many more bytes of unicasts from a non-member can be held until a view includes it.
     /// Asked from below, before the unicasts are acknowledged (GMS).
-    HoldRoom {
+    HoldCapacity {
         /// The sender.
         from: Uuid,
         /// Bytes from this sender that will arrive without a retransmission request.
@@ -112,7 +112,7 @@ pub enum Query<'a> {
         reply: &'a Reply<u64>,
     },
     /// Bytes that this member may multicast before its send window is full (reliable multicast).
-    OwnRoom(&'a Reply<u64>),
+    SendWindowCapacity(&'a Reply<u64>),
     /// Accepted messages that are still queued. Only a layer that has some replies.
     Unsent(&'a Reply<Outstanding>),
     /// Whether a matching application message is queued without a sequence number. Only a layer
@@ -125,7 +125,7 @@ pub enum Query<'a> {
     Unconfirmed(&'a Reply<Outstanding>),
     /// Whether messages to the destination are held above flow control. Admission replies only if
     /// they are, or if the channel is closed.
-    WaitsAbove(Option<Uuid>, &'a Reply<()>),
+    HeldByAdmission(Option<Uuid>, &'a Reply<()>),
     /// The limit on queued messages. Admission replies only if the limit is reached.
     QueueFull(&'a Reply<u64>),
     /// The size in bytes up to which packets are filled (transport).
@@ -147,7 +147,7 @@ pub enum Query<'a> {
         reply: &'a Reply<bool>,
     },
     /// The sender and first sequence number of each partly received multicast (fragmentation).
-    HalfReceived(&'a Reply<BTreeSet<(Uuid, i64)>>),
+    PartlyReceived(&'a Reply<BTreeSet<(Uuid, i64)>>),
     /// Whether a multicast was delivered that the digest does not cover yet (reliable multicast).
     DeliveredAhead(&'a Reply<bool>),
     /// Recently departed members with their last delivered sequence numbers, latest first
@@ -159,7 +159,7 @@ pub enum Query<'a> {
     /// The maximum size of a state in bytes (state transfer).
     StateLimit(&'a Reply<u64>),
     /// How members are discovered, for log messages: for example "by multicast" (discovery).
-    DiscoveryPlace(&'a Reply<String>),
+    DiscoveryMethod(&'a Reply<String>),
     /// `flush_timeout` and `max_close_time` (BARRIER).
     Barrier(&'a Reply<(Duration, Duration)>),
     /// The highest sequence number up to which a sender's messages were delivered upwards
@@ -177,7 +177,7 @@ pub enum Query<'a> {
     /// Whether messages of the sender are held until another view is installed (GMS, total order).
     HeldForView(Uuid, &'a Reply<bool>),
     /// Whether all multicasts are blocked for a synchronous view change (reliable multicast).
-    MulticastsWait(&'a Reply<bool>),
+    MulticastsBlocked(&'a Reply<bool>),
     /// How long a send may wait for credit. Flow control replies only if such sends are to fail.
     SendTimeout(Pool, &'a Reply<Duration>),
     /// The level and timeout that apply to a message flagged `RSVP` (RSVP).
@@ -188,7 +188,7 @@ pub enum Query<'a> {
     Resigned(&'a Reply<Vec<Uuid>>),
 }
 
-/// Where a received message stands in the reliable stream that carried it.
+/// The position of a received message in the reliable stream that carried it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamPosition {
     /// In a member's multicasts.
@@ -207,103 +207,108 @@ pub enum StreamPosition {
     },
 }
 
-/// What a leave has to wait for.
+/// Unfinished work that a leave waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outstanding {
-    /// Messages, or answers. It changes as long as something moves.
+    /// The number of messages or responses. It keeps changing while there is progress.
     pub count: u64,
-    /// Who holds them up.
+    /// The members that block them.
     pub by: Vec<Uuid>,
 }
 
-/// How the agreement on stable messages stands.
+/// The progress of the stability protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StabilityGauge {
-    /// At the coordinator: who has not reported in the running round.
+    /// At the coordinator: the members that have not reported in the current round.
     pub waiting_for: Vec<Uuid>,
-    /// At the coordinator: senders whose messages were not all stable in the last complete round.
+    /// At the coordinator: the senders that had unstable messages in the last complete round.
     pub held_back: Vec<HeldBack>,
-    /// Multicast payload bytes delivered here since the last stability, at least 128 a message.
+    /// The multicast payload bytes delivered since the last stability event. Each message counts as
+    /// at least 128 bytes.
     pub bytes: u64,
-    /// Of what came in here and is not known to be stable, that which waits longest.
+    /// The received multicast that has been unstable for the longest time.
     pub oldest: Option<Unstable>,
 }
 
 /// A multicast that is not stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unstable {
-    /// Who sent it.
+    /// The sender.
     pub sender: Uuid,
-    /// Its number.
+    /// The sequence number.
     pub oldest: i64,
-    /// It has been here since then, or came a little later (by at most the time between two reports).
+    /// A lower bound on its arrival time, accurate to the interval between two reports.
     pub since: crate::Time,
 }
 
-/// The messages of one sender that are not stable, and why.
+/// The unstable messages of one sender, and their cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldBack {
-    /// Whose messages.
+    /// The sender.
     pub sender: Uuid,
-    /// The oldest that is not stable.
+    /// The lowest unstable sequence number.
     pub oldest: i64,
-    /// The member that has not delivered it.
+    /// The member that has not delivered that message.
     pub by: Uuid,
 }
 
-/// Whether a message may enter a line of flow control.
+/// The capacity of a flow-control queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SendCapacity {
-    /// The line takes the message (it may still wait there for credit).
-    pub line_open: bool,
-    /// It would leave at once.
+    /// Whether the queue accepts the message. It may still have to wait there for credit.
+    pub queue_open: bool,
+    /// Whether the message would be sent immediately.
     pub immediate: bool,
-    /// Payload bytes that could leave at once.
+    /// The payload bytes that could be sent immediately.
     pub credit: u64,
-    /// Payload bytes that the line still takes while messages wait.
+    /// The payload bytes that the queue still accepts while it is blocked.
     pub free_bytes: u64,
-    /// Messages that the line still takes while messages wait.
+    /// The number of messages that the queue still accepts while it is blocked.
     pub free_messages: u64,
-    /// Who limits it, when it is not immediate.
+    /// The members that block the message, unless it is `immediate`.
     pub limited_by: Vec<Uuid>,
 }
 
-/// Both halves of the account with one peer in one pool.
+/// The send and receive sides of the credit account with one peer in one pool. All amounts are in
+/// bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreditAccount {
-    /// The peer (for multicasts also this member).
+    /// The peer. In the multicast pool, this member has an account with itself too.
     pub peer: Uuid,
-    /// Granted to us and unused.
+    /// The unused credit that the peer has granted to this member.
     pub balance: u64,
-    /// `balance` minus the cost of the waiting heads; what the seed document calls "below 0".
+    /// `balance` minus the cost of the messages at the heads of the blocked queues. May be
+    /// negative.
     pub shown: i64,
-    /// Cost of all messages waiting for this peer.
+    /// The cost of all messages that wait for this peer.
     pub waiting: u64,
-    /// Received from the peer, not yet consumed.
+    /// Bytes received from the peer and not yet consumed.
     pub unconsumed: u64,
-    /// Consumed, not yet granted back.
+    /// Bytes consumed and not yet granted back.
     pub ungranted: u64,
-    /// The maximum.
+    /// The maximum credit.
     pub max: u64,
-    /// What messages to the peer have cost since the account began.
+    /// The total cost of the messages sent to the peer since the account was opened.
     pub charged: u64,
 }
 
 /// The state of one window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowGauge {
-    /// The other end: the sender of a multicast or unicast receive window, the destination of a
-    /// unicast send window. The own member's multicast window is the send window too.
+    /// The sender, for a receive window; the destination, for a unicast send window. This member's
+    /// own multicast window is also its send window.
     pub peer: Uuid,
-    /// Which window.
+    /// The kind of window.
     pub kind: WindowKind,
-    /// Everything up to here is gone.
+    /// The highest purged sequence number.
     pub low: i64,
-    /// Everything up to here is delivered (send window: acknowledged).
+    /// The sequence number up to which all messages are delivered or, in a send window,
+    /// acknowledged.
     pub delivered: i64,
-    /// The highest number received (send window: sent).
+    /// The highest sequence number received or, in a send window, sent.
     pub received: i64,
-    /// The highest number known to exist; above `received` if the last ones are missing.
+    /// The highest sequence number known to exist. It exceeds `received` if the last messages are
+    /// missing.
     pub known: i64,
     /// Payload bytes held.
     pub bytes: u64,
@@ -316,8 +321,8 @@ pub struct WindowGauge {
 pub enum WindowKind {
     /// Reliable multicast, one per sender.
     Multicast,
-    /// Reliable unicast, what we sent.
+    /// Reliable unicast, send side.
     UnicastSend,
-    /// Reliable unicast, what we received.
+    /// Reliable unicast, receive side.
     UnicastReceive,
 }

@@ -2,8 +2,9 @@
 //!
 //! Messages on different [`Path`]s can overtake each other until they are numbered. An
 //! acknowledgement covers lower sequence numbers only, so a synchronous send or a flush first waits
-//! for the earlier messages that it could overtake. The entry layer gives every application message
-//! a serial number, and every layer that queues messages answers [`crate::Query::Queued`].
+//! for the earlier messages that it could overtake. The admission layer gives every application
+//! message a serial number, and every layer that queues messages replies to
+//! [`crate::Query::Queued`].
 
 use crate::wire::Flags;
 use crate::{Cx, Message, Query, Replied, Reply, SendToken, Uuid, wire};
@@ -20,7 +21,7 @@ pub enum Path {
 }
 
 impl Path {
-    /// The path that a reliable message takes from the calling layer.
+    /// Returns the path that a reliable message takes from the calling layer.
     pub(crate) fn of(m: &wire::Message, multicast: bool, cx: &Cx<'_>) -> Self {
         let may_be_ordered = multicast && !m.has(Flags::OOB | Flags::NO_TOTAL_ORDER);
         match may_be_ordered && cx.ask_below(|reply| Query::Sequencer(reply)).is_some() {
@@ -29,7 +30,7 @@ impl Path {
         }
     }
 
-    /// The path of a message in a queue other than the sequencer's.
+    /// Returns the path of a message in a queue other than the sequencer's.
     fn unordered(m: &wire::Message) -> Self {
         if m.has(Flags::OOB) { Path::OutOfBand } else { Path::Regular }
     }
@@ -55,16 +56,17 @@ pub struct Filter {
     pub before: u64,
     /// Their paths.
     pub paths: Paths,
-    /// Whether to skip messages whose send call is still pending.
+    /// Whether to skip messages whose send operation is still pending.
     pub accepted_only: bool,
 }
 
-/// What a [`Filter`] needs to know of a queued message.
+/// The properties of a queued message that a [`Filter`] examines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(crate) serial: u64,
     pub(crate) path: Path,
-    /// A call waits for its admission. Of a fragmented message, only the first fragment says so.
+    /// Whether an operation waits for its admission. For a fragmented message, only the first
+    /// fragment has this flag.
     pub(crate) pending: bool,
 }
 
@@ -81,7 +83,8 @@ impl From<&Message> for Entry {
 }
 
 impl Filter {
-    /// Whether `queue`, which holds messages for `self.dest` in order, has a selected message.
+    /// Returns whether `queue`, which holds messages for `self.dest` in order, has a selected
+    /// message.
     pub(crate) fn matches(&self, queue: impl IntoIterator<Item: Into<Entry>>) -> bool {
         let mut pending = 0;
         queue.into_iter().map(Into::into).any(|entry: Entry| {
@@ -97,8 +100,8 @@ impl Filter {
         })
     }
 
-    /// A layer's answer to [`Query::Queued`]. It is `None` without a match, so that the query goes
-    /// on to the next layer.
+    /// Replies to [`Query::Queued`] for a layer. Returns `None` without a match, so that the query
+    /// goes on to the next layer.
     pub(crate) fn answer(
         &self,
         reply: &Reply<()>,
@@ -107,7 +110,7 @@ impl Filter {
         self.matches(queue).then(|| reply.send(()))?
     }
 
-    /// Whether a layer below the calling one has a selected message.
+    /// Returns whether a layer below the calling one has a selected message.
     pub(crate) fn matches_below(self, cx: &Cx<'_>) -> bool {
         cx.ask_below(|reply| Query::Queued(self, reply)).is_some()
     }

@@ -1,12 +1,15 @@
 //! The run loop and its ordering rule.
 //!
-//! What a layer emits is processed depth-first: its emissions in order, then what it let pass, then
-//! older work. That is the order in which direct calls would happen when a layer emits before it
-//! passes on, without recursion and without re-entering a running layer. A first-in-first-out queue
-//! would let a later message overtake one whose layer emitted something. Copies of our own messages
-//! wait until all of it is done; those of several multicasts come back in one batch.
+//! A layer's output is processed depth-first: its emissions in order, then the input that it passed
+//! on, then older work. This is the order that direct calls would produce if a layer emitted before
+//! passing its input on, but it needs no recursion and never re-enters a running layer. With a FIFO
+//! queue, a later message could overtake one that caused an emission.
+//!
+//! Loopback messages wait until all other work is done. Consecutive multicasts loop back in one
+//! batch.
 
-use super::{Stack, payloads};
+use super::routes::Hop;
+use super::{Inner, Stack, payloads};
 use crate::stack::net::NetEvent;
 use crate::types::message_run;
 use crate::wire::ProtId;
@@ -16,20 +19,20 @@ use crate::{
 };
 use alloc::boxed::Box;
 
-/// Copies of our own messages, on their way back.
+/// Messages of this member that wait to be looped back.
 #[derive(Debug)]
 pub(crate) enum Loopback {
     Batch(Batch),
     Run(MessageRun),
 }
 
-/// Something to be done. The number is the layer it comes from (exclusive), or the layer to enter.
-/// It is moved often, so nothing large is in it.
+/// An item of work. The index is the layer that it comes from (exclusive), or the layer to enter.
+/// Items are moved often, so the variants must stay small.
 #[derive(Debug)]
 pub(crate) enum Work {
     Down(usize, Box<Message>),
     Up(usize, Batch),
-    /// A row of the application's, for the top layer.
+    /// A run from the application, for the admission layer.
     Sends(MessageRun),
     RunDown(usize, MessageRun),
     RunUp(usize, MessageRun),
@@ -38,15 +41,14 @@ pub(crate) enum Work {
     Consumed(usize, Consumed),
     Sent(usize, u64, Result<(), SendRefusal>),
     Timer(usize, TimerKey),
-    /// A payload of a row that the top layer wants by itself.
+    /// One payload of a run that the admission layer has split.
     Send(bytes::Bytes),
-    EndTurn(usize),
     Start(usize),
     Stop(usize),
 }
 
-/// More steps than this for one input is a loop between layers: our bug. A frame of 64 MB in which
-/// a peer packs what makes most work for its bytes takes a tenth of it.
+/// The maximum number of steps for one input. Exceeding it indicates a bug: a loop between layers.
+/// A 64 MB frame crafted to cause the most work per byte needs a tenth of it.
 const STEP_BUDGET: u32 = 64_000_000;
 
 impl Stack {
@@ -57,7 +59,7 @@ impl Stack {
         }
     }
 
-    /// Stops every layer, top first: tokens are resolved, timers disarmed.
+    /// Stops every layer, top first. Resolves all tokens and disarms all timers.
     pub fn stop(&mut self, now: Time) {
         if !self.started {
             return;
@@ -70,24 +72,24 @@ impl Stack {
         self.started = false;
     }
 
-    /// Processes work until none is left, then copies of our own messages, batch by batch.
+    /// Processes all work, then the loopback messages, one batch at a time.
     pub(super) fn run(&mut self, now: Time) {
         let mut steps = 0;
         loop {
             self.work_off(now, &mut steps);
             match self.inner.loopback.pop_front() {
                 Some((layer, Loopback::Batch(batch))) => self.work.push(Work::Up(layer, batch)),
-                Some((layer, Loopback::Run(row))) => self.work.push(Work::RunUp(layer, row)),
+                Some((layer, Loopback::Run(run))) => self.work.push(Work::RunUp(layer, run)),
                 None => return,
             }
         }
     }
 
-    /// Processes work until none is left. `steps`: what this input has taken so far.
+    /// Processes work until none is left. `steps` counts the steps taken for the current input.
     pub(super) fn work_off(&mut self, now: Time, steps: &mut u32) {
         while let Some(work) = self.work.pop() {
             *steps += 1;
-            assert!(*steps < STEP_BUDGET, "layers feed each other without end");
+            assert!(*steps < STEP_BUDGET, "step budget exceeded: loop between layers");
             self.step(now, work);
         }
     }
@@ -96,18 +98,19 @@ impl Stack {
         match work {
             Work::Down(from, msg) => self.walk_down(now, from, msg),
             Work::Up(from, batch) => self.walk_up(now, from, batch),
-            Work::Sends(row) => self.enter_run(now, row),
-            Work::RunDown(from, row) => self.walk_run_down(now, from, row),
-            Work::RunUp(from, row) => self.walk_run_up(now, from, row),
+            Work::Sends(run) => self.enter_run(now, run),
+            Work::RunDown(from, run) => self.walk_run_down(now, from, run),
+            Work::RunUp(from, run) => self.walk_run_up(now, from, run),
             Work::Event(from, dir, ev) => self.walk_event(now, from, dir, ev),
             Work::Operation(layer, op) => self.enter(now, layer, |p, cx| p.on_operation(op, cx)),
             Work::Consumed(from, c) => self.walk_consumed(now, from, c),
-            Work::Sent(layer, key, how) => self.enter(now, layer, |p, cx| p.on_sent(key, how, cx)),
+            Work::Sent(layer, key, result) => {
+                self.enter(now, layer, |p, cx| p.on_sent(key, result, cx))
+            }
             Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
             Work::Send(payload) => {
                 self.enter_command(now, Command::Send(message_run::send_of(payload)))
             }
-            Work::EndTurn(layer) => self.enter(now, layer, |p, cx| p.end_turn(cx)),
             Work::Start(layer) => self.enter(now, layer, |p, cx| p.start(cx)),
             Work::Stop(layer) => self.enter(now, layer, |p, cx| p.stop(cx)),
         }
@@ -115,6 +118,10 @@ impl Stack {
 
     pub(super) fn enter_command(&mut self, now: Time, cmd: Command) {
         self.enter(now, self.inner.admission, |p, cx| p.on_command(cmd, cx));
+    }
+
+    pub(super) fn enter_end_turn(&mut self, now: Time, layer: usize) {
+        self.enter(now, layer, |p, cx| p.end_turn(cx));
     }
 
     pub(super) fn enter_net(&mut self, now: Time, ev: NetEvent) {
@@ -142,53 +149,26 @@ impl Stack {
         layer: usize,
         f: impl FnOnce(&mut dyn crate::Protocol, &mut Cx<'_>),
     ) {
-        self.call(now, layer, f);
+        self.inner.call(&mut self.layers, now, layer, f);
         self.queue_emissions();
     }
 
-    #[inline(always)]
-    fn call<R>(
-        &mut self,
-        now: Time,
-        layer: usize,
-        f: impl FnOnce(&mut dyn crate::Protocol, &mut Cx<'_>) -> R,
-    ) -> R {
-        let (below, rest) = self.layers.split_at_mut(layer);
-        let Some((me, above)) = rest.split_first_mut() else {
-            unreachable!("layer {layer} is not in the stack");
-        };
-        let me: &mut Box<dyn crate::Protocol> = me;
-        let mut cx = Cx { now, me: layer, below, above, inner: &mut self.inner };
-        let r = f(me.as_mut(), &mut cx);
-        if !self.inner.changes.is_empty() {
-            self.apply_changes();
-        }
-        r
-    }
-
-    #[cold]
-    fn apply_changes(&mut self) {
-        self.inner.changes.drain(..).for_each(|c| self.inner.group.apply(c));
-    }
-
-    /// What a layer emitted is done next, in order.
+    /// Schedules a layer's emissions to be processed next, in order.
     fn queue_emissions(&mut self) {
         while let Some(work) = self.inner.out.pop() {
             self.work.push(work);
         }
     }
 
-    /// `from`: the layer above the first one to visit.
+    /// Passes a message down, starting at the layer below `from`.
     fn walk_down(&mut self, now: Time, from: usize, mut msg: Box<Message>) {
         let multicast = msg.is_multicast();
-        for layer in (0..from).rev() {
-            let interests = &self.info[layer].interests;
-            let flow = if interests.down.wants(multicast) {
-                self.call(now, layer, |p, cx| p.down(&mut msg, cx))
-            } else if interests.payloads.wants(multicast) {
-                self.call(now, layer, |p, cx| payloads::down(p, &mut msg, cx))
+        for &Hop { layer, payload_only } in self.routes.down(multicast).below(from) {
+            let flow = if payload_only {
+                self.inner
+                    .call(&mut self.layers, now, layer, |p, cx| payloads::down(p, &mut msg, cx))
             } else {
-                continue;
+                self.inner.call(&mut self.layers, now, layer, |p, cx| p.down(&mut msg, cx))
             };
             match flow {
                 Flow::Stop => {
@@ -210,7 +190,7 @@ impl Stack {
         debug_assert!(false, "a message fell through the transport");
     }
 
-    /// `first`: the first layer to visit.
+    /// Passes a batch up, starting at layer `first`.
     fn walk_up(&mut self, now: Time, first: usize, mut batch: Batch) {
         for layer in first..self.layers.len() {
             if batch.is_empty() {
@@ -218,9 +198,10 @@ impl Stack {
             }
             let info = &self.info[layer];
             if info.interests.up.wants(batch.multicast) || batch.marks().meets(info.marks) {
-                self.call(now, layer, |p, cx| p.up(&mut batch, cx));
+                self.inner.call(&mut self.layers, now, layer, |p, cx| p.up(&mut batch, cx));
             } else if info.interests.payloads.wants(batch.multicast) {
-                self.call(now, layer, |p, cx| payloads::up(p, &mut batch, cx));
+                self.inner
+                    .call(&mut self.layers, now, layer, |p, cx| payloads::up(p, &mut batch, cx));
             } else {
                 continue;
             }
@@ -239,78 +220,86 @@ impl Stack {
         })));
     }
 
-    /// The top layer lets all of the row down, or gets its messages as commands.
-    fn enter_run(&mut self, now: Time, mut row: MessageRun) {
+    /// Offers a run to the admission layer, which either passes it down or receives its messages as
+    /// individual commands.
+    fn enter_run(&mut self, now: Time, mut run: MessageRun) {
         let top = self.inner.admission;
-        match self.call(now, top, |p, cx| p.run_down(&mut row, cx)) {
+        match self.inner.call(&mut self.layers, now, top, |p, cx| p.run_down(&mut run, cx)) {
             RunFlow::Pass => {
-                self.work.push(Work::RunDown(top, row));
+                self.work.push(Work::RunDown(top, run));
                 self.queue_emissions();
             }
-            RunFlow::Split => self.send_apart(row),
+            RunFlow::Split => self.send_individually(run),
         }
     }
 
-    pub(super) fn send_apart(&mut self, row: MessageRun) {
-        self.work.extend(row.payloads.into_iter().rev().map(Work::Send));
+    pub(super) fn send_individually(&mut self, run: MessageRun) {
+        self.work.extend(run.payloads.into_iter().rev().map(Work::Send));
     }
 
-    /// `from`: the layer above the first one to visit.
-    fn walk_run_down(&mut self, now: Time, from: usize, mut row: MessageRun) {
-        for layer in (0..from).rev() {
-            let interests = &self.info[layer].interests;
-            let flow = if interests.down.wants(true) {
-                self.call(now, layer, |p, cx| p.run_down(&mut row, cx))
-            } else if interests.payloads.wants(true) {
-                self.call(now, layer, |p, cx| payloads::run(p, Dir::Down, &mut row, cx))
+    /// Passes a run down, starting at the layer below `from`.
+    fn walk_run_down(&mut self, now: Time, from: usize, mut run: MessageRun) {
+        for &Hop { layer, payload_only } in self.routes.multicast.below(from) {
+            let flow = if payload_only {
+                self.inner.call(&mut self.layers, now, layer, |p, cx| {
+                    payloads::run(p, Dir::Down, &mut run, cx)
+                })
             } else {
-                continue;
+                self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_down(&mut run, cx))
             };
             match flow {
                 RunFlow::Split => {
-                    debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
-                    let messages = row.into_messages().rev();
+                    debug_assert!(
+                        self.inner.out.is_empty(),
+                        "a layer emitted and then split a run"
+                    );
+                    let messages = run.into_messages().rev();
                     return self.work.extend(messages.map(|m| Work::Down(layer + 1, Box::new(m))));
                 }
-                RunFlow::Pass if row.is_empty() => return self.queue_emissions(),
+                RunFlow::Pass if run.is_empty() => return self.queue_emissions(),
                 RunFlow::Pass if self.inner.out.is_empty() => {}
                 RunFlow::Pass => {
-                    self.work.push(Work::RunDown(layer, row));
+                    self.work.push(Work::RunDown(layer, run));
                     return self.queue_emissions();
                 }
             }
         }
-        debug_assert!(false, "a row fell through the transport");
+        debug_assert!(false, "a run fell through the transport");
     }
 
-    /// `first`: the first layer to visit.
-    fn walk_run_up(&mut self, now: Time, first: usize, mut row: MessageRun) {
+    /// Passes a run up, starting at layer `first`.
+    fn walk_run_up(&mut self, now: Time, first: usize, mut run: MessageRun) {
         for layer in first..self.layers.len() {
             let info = &self.info[layer];
-            let flow = if info.interests.up.wants(true) || row.marks().meets(info.marks) {
-                self.call(now, layer, |p, cx| p.run_up(&mut row, cx))
+            let flow = if info.interests.up.wants(true) || run.marks().meets(info.marks) {
+                self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_up(&mut run, cx))
             } else if info.interests.payloads.wants(true) {
-                self.call(now, layer, |p, cx| payloads::run(p, Dir::Up, &mut row, cx))
+                self.inner.call(&mut self.layers, now, layer, |p, cx| {
+                    payloads::run(p, Dir::Up, &mut run, cx)
+                })
             } else {
                 continue;
             };
             match flow {
                 RunFlow::Split => {
-                    debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
-                    return self.work.push(Work::Up(layer, row.into_batch()));
+                    debug_assert!(
+                        self.inner.out.is_empty(),
+                        "a layer emitted and then split a run"
+                    );
+                    return self.work.push(Work::Up(layer, run.into_batch()));
                 }
-                RunFlow::Pass if row.is_empty() => return self.queue_emissions(),
+                RunFlow::Pass if run.is_empty() => return self.queue_emissions(),
                 RunFlow::Pass if self.inner.out.is_empty() => {}
                 RunFlow::Pass => {
-                    self.work.push(Work::RunUp(layer + 1, row));
+                    self.work.push(Work::RunUp(layer + 1, run));
                     return self.queue_emissions();
                 }
             }
         }
-        self.inner.app.push_back(AppEvent::Deliver(MessageBatch::Run(row)));
+        self.inner.app.push_back(AppEvent::Deliver(MessageBatch::Run(run)));
     }
 
-    /// Down: `from` is the layer above the first one. Up: the first one.
+    /// Passes an event along, starting at the layer below `from` going down, or at `from` going up.
     fn walk_event(&mut self, now: Time, from: usize, dir: Dir, ev: Event) {
         let mut next = from;
         loop {
@@ -327,13 +316,14 @@ impl Stack {
             if let (Dir::Up, Event::Membership(MembershipEvent::View(v)), true) =
                 (dir, &ev, self.inner.tracing)
             {
-                let fact = Trace::ViewPassed { layer: layer as u8, view: v.id };
-                self.inner.traces.push_back((now, fact));
+                let trace = Trace::ViewPassed { layer: layer as u8, view: v.id };
+                self.inner.traces.push_back((now, trace));
             }
             if !self.info[layer].interests.events {
                 continue;
             }
-            let flow = self.call(now, layer, |p, cx| p.on_event(dir, &ev, cx));
+            let flow =
+                self.inner.call(&mut self.layers, now, layer, |p, cx| p.on_event(dir, &ev, cx));
             if flow == Flow::Stop {
                 return self.queue_emissions();
             }
@@ -350,17 +340,41 @@ impl Stack {
         }
     }
 
-    /// `from`: the layer above the first one to visit.
+    /// Reports consumed messages, starting at the layer below `from`.
     fn walk_consumed(&mut self, now: Time, from: usize, c: Consumed) {
-        for layer in (0..from).rev() {
-            if !self.info[layer].interests.consumed {
-                continue;
-            }
-            self.call(now, layer, |p, cx| p.on_consumed(&c, cx));
+        for &Hop { layer, .. } in self.routes.consumed.below(from) {
+            self.inner.call(&mut self.layers, now, layer, |p, cx| p.on_consumed(&c, cx));
             if !self.inner.out.is_empty() {
                 self.work.push(Work::Consumed(layer, c));
                 return self.queue_emissions();
             }
         }
+    }
+}
+
+impl Inner {
+    /// Runs `f` on a layer, then applies the group changes that the layer requested.
+    #[inline(always)]
+    fn call<R>(
+        &mut self,
+        layers: &mut [Box<dyn crate::Protocol>],
+        now: Time,
+        layer: usize,
+        f: impl FnOnce(&mut dyn crate::Protocol, &mut Cx<'_>) -> R,
+    ) -> R {
+        let (below, rest) = layers.split_at_mut(layer);
+        let Some((me, above)) = rest.split_first_mut() else {
+            unreachable!("layer {layer} is not in the stack");
+        };
+        let result = f(me.as_mut(), &mut Cx { now, me: layer, below, above, inner: self });
+        if !self.changes.is_empty() {
+            self.apply_changes();
+        }
+        result
+    }
+
+    #[cold]
+    fn apply_changes(&mut self) {
+        self.changes.drain(..).for_each(|c| self.group.apply(c));
     }
 }

@@ -1,10 +1,10 @@
-//! Timers of all layers of one stack: keyed, re-armed by replacing, fired in order of deadline and,
-//! among equal deadlines, in order of arming.
+//! The timers of all layers of a stack. Timers fire in deadline order, and in the order of arming
+//! if their deadlines are equal. Arming a timer again replaces its deadline.
 
 use crate::Time;
 use alloc::collections::BTreeMap;
 
-/// Names a timer within its layer.
+/// Identifies a timer within its layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerKey(pub u64);
 
@@ -37,14 +37,14 @@ impl Timers {
         }
     }
 
-    /// Whether `(layer, key)` is armed, and for when.
+    /// Returns the deadline of `(layer, key)`, if it is armed.
     #[must_use]
     pub fn armed(&self, layer: usize, key: TimerKey) -> Option<Time> {
         self.armed.get(&(layer, key)).map(|(t, _)| *t)
     }
 
-    /// Takes the first timer due at `now` that `may_fire` allows, armed before `horizon` (see
-    /// [`Timers::horizon`]).
+    /// Removes and returns the first timer that is due at `now`, was armed before `horizon` (see
+    /// [`Timers::horizon`]), and belongs to a layer that `may_fire` accepts.
     pub fn take_due(
         &mut self,
         now: Time,
@@ -62,37 +62,37 @@ impl Timers {
         Some(id)
     }
 
-    /// A mark: timers armed from now on are not taken by `take_due` with this horizon, so that a
-    /// timer which re-arms itself for the past cannot occupy a turn for ever.
+    /// Returns a marker that excludes timers armed from now on from `take_due`. This keeps a timer
+    /// that re-arms itself in the past from prolonging a turn indefinitely.
     #[must_use]
     pub fn horizon(&self) -> u64 {
         self.next
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         self.due.keys().next().map(|(t, _)| *t)
     }
 
-    /// Which timers are armed and for when, in the order in which they fire.
+    /// Returns the armed timers with their deadlines, in firing order.
     pub fn in_order(&self) -> impl Iterator<Item = (Time, usize, TimerKey)> + '_ {
         self.due.iter().map(|((at, _), (layer, key))| (*at, *layer, *key))
     }
 
-    /// How many timers are armed.
+    /// Returns the number of armed timers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.due.len()
     }
 
-    /// Whether no timer is armed.
+    /// Returns whether no timer is armed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.due.is_empty()
     }
 
-    /// Disarms everything.
+    /// Disarms all timers.
     pub fn clear(&mut self) {
         self.due.clear();
         self.armed.clear();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn rearming_for_the_same_deadline_does_not_postpone_a_due_timer() {
+    fn same_deadline_does_not_postpone_a_due_timer() {
         let mut t = Timers::default();
         t.arm(0, TimerKey(1), Time(3));
         let h = t.horizon();

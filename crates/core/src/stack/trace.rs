@@ -1,5 +1,5 @@
-//! Facts, each stated once, where it happens. The simulator's oracles, transcripts, logs and
-//! counters are all made from these.
+//! Trace events. Each is emitted once, at the place where it occurs. The simulator's oracles,
+//! transcripts, logs and counters are all derived from them.
 
 use crate::stack::query::WindowKind;
 use crate::wire::ProtId;
@@ -8,109 +8,109 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// Something observable that a stack did.
+/// An observable action of a stack.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Trace {
-    /// A view passed the layer at this position, travelling up.
+    /// A view passed a layer on its way up.
     ViewPassed {
-        /// Position, 0 = transport.
+        /// The index of the layer; 0 is the transport.
         layer: u8,
         /// The view.
         view: ViewId,
     },
     /// State transfer holds this view back from the application.
     ViewHeld(alloc::sync::Arc<crate::View>),
-    /// A numbered multicast left NAKACK.
+    /// NAKACK sent a multicast.
     Multicast {
-        /// Its number.
+        /// Its sequence number.
         seqno: i64,
     },
-    /// A numbered unicast left UNICAST.
+    /// UNICAST sent a unicast.
     Unicast {
-        /// Destination.
+        /// The destination.
         to: Uuid,
-        /// Its number.
+        /// Its sequence number.
         seqno: i64,
     },
-    /// The message that NAKACK4 or UNICAST4 has just numbered is control traffic, which does not wait
-    /// for room in the window.
+    /// The message that NAKACK4 or UNICAST4 has just numbered is control traffic, which does not
+    /// wait for capacity in the window.
     Control {
         /// The destination; `None` for a multicast.
         to: Option<Uuid>,
         /// The payload length.
         bytes: u64,
     },
-    /// Missing numbers were asked for.
+    /// This member requested the retransmission of missing messages.
     XmitRequested {
-        /// Whom was asked.
+        /// The member to which the request was sent.
         from: Uuid,
-        /// Whose messages.
+        /// The original sender of the messages.
         of: Uuid,
-        /// How many.
+        /// The number of messages.
         count: u32,
-        /// First and last number asked for.
+        /// The first and last requested sequence number.
         range: (i64, i64),
-        /// In which kind of window they are missing.
+        /// The kind of window that lacks them.
         window: WindowKind,
-        /// Up to which number that window has delivered.
+        /// The highest sequence number that the window has delivered.
         delivered: i64,
     },
-    /// A message was sent again.
+    /// A message was retransmitted.
     Retransmitted {
-        /// To whom; `None`: to all.
+        /// The destination; `None` for a multicast.
         to: Option<Uuid>,
-        /// Whose message.
+        /// The original sender.
         of: Uuid,
-        /// Its number.
+        /// The sequence number.
         seqno: i64,
     },
-    /// Multicasts up to this number were purged as stable.
+    /// Stable multicasts were purged.
     Purged {
-        /// Whose.
+        /// Their sender.
         of: Uuid,
-        /// Up to here.
+        /// The highest purged sequence number.
         upto: i64,
     },
     /// STABLE: a stability vector was agreed.
     Stability {
-        /// For this view.
+        /// The view to which it applies.
         view: ViewId,
     },
-    /// A detector suspects (before verification).
+    /// A failure detector suspects a member. The suspicion is not verified yet.
     Accused {
-        /// Who.
+        /// The suspect.
         member: Uuid,
-        /// Who says so.
+        /// The member that raised the suspicion.
         by: Uuid,
-        /// On what evidence.
+        /// The evidence.
         why: Evidence,
     },
-    /// Verification let the suspicion through to GMS.
+    /// A suspicion was verified and passed to GMS.
     Suspected {
-        /// Who.
+        /// The suspect.
         member: Uuid,
-        /// Who accused it.
+        /// The member that raised the suspicion.
         by: Uuid,
-        /// On what evidence.
+        /// The evidence.
         why: Evidence,
     },
-    /// This process was not run for a while although a timer was due: a starved host, or somebody
-    /// stopped it. Deadlines that judge others are put off by as much.
+    /// This process did not run although a timer was due, because the host was overloaded or the
+    /// process was suspended. Failure detection extends its deadlines by the same time.
     Stalled {
-        /// For so long.
+        /// The length of the stall.
         time: Duration,
     },
-    /// A suspect that is being verified here has answered another member.
+    /// A suspect that this member is verifying has responded to another member.
     Vouched {
         /// The suspect.
         member: Uuid,
-        /// Who was answered.
+        /// The member that received the response.
         by: Uuid,
     },
-    /// The suspicion was withdrawn.
+    /// A suspicion was withdrawn.
     Unsuspected {
-        /// Who.
+        /// The former suspect.
         member: Uuid,
     },
     /// GMS changed its state.
@@ -118,11 +118,11 @@ pub enum Trace {
         /// A short description: "joining", "coordinator", "leaving", "merging" …
         state: &'static str,
     },
-    /// A join was asked for.
+    /// This member sent a join request.
     JoinAttempt {
-        /// Of whom.
+        /// The destination of the request.
         coordinator: Uuid,
-        /// Which attempt, from 1.
+        /// The number of the attempt, starting at 1.
         attempt: u32,
     },
     /// A message that is not exempt from flow control passed it on the way down.
@@ -136,50 +136,50 @@ pub enum Trace {
         /// The payload length.
         bytes: u64,
     },
-    /// Credit was granted.
+    /// This member granted credit.
     Granted {
-        /// To whom.
+        /// The recipient of the credit.
         to: Uuid,
-        /// In which pool.
+        /// The pool.
         pool: Pool,
-        /// How much.
+        /// The amount in bytes.
         bytes: u64,
     },
-    /// Credit was received.
+    /// This member received credit.
     Credited {
-        /// From whom.
+        /// The member that granted it.
         from: Uuid,
-        /// In which pool.
+        /// The pool.
         pool: Pool,
-        /// How much.
+        /// The amount in bytes.
         bytes: u64,
     },
-    /// Credit was asked for.
+    /// This member requested credit.
     CreditAsked {
-        /// Whom.
+        /// The destination of the request.
         of: Uuid,
-        /// In which pool.
+        /// The pool.
         pool: Pool,
-        /// How much.
+        /// The amount in bytes.
         bytes: u64,
     },
-    /// A line began to wait.
+    /// A flow-control queue became blocked.
     Blocked {
-        /// In which pool.
+        /// The pool.
         pool: Pool,
-        /// For whom.
+        /// The members whose credit is exhausted.
         by: Vec<Uuid>,
     },
-    /// A line goes on.
+    /// A flow-control queue is no longer blocked.
     Unblocked {
-        /// In which pool.
+        /// The pool.
         pool: Pool,
     },
     /// A synchronous send was acknowledged.
     RsvpAcked {
-        /// By whom.
+        /// The member that acknowledged.
         by: Uuid,
-        /// Which.
+        /// The RSVP id of the send.
         id: i16,
     },
     /// A merge step.
@@ -189,13 +189,13 @@ pub enum Trace {
     },
     /// A step of tail repair: "frozen", "repaired".
     TailRepair {
-        /// The view that waits.
+        /// The pending view.
         view: ViewId,
-        /// What happened.
+        /// The step.
         step: &'static str,
     },
-    /// A member that keeps no copies stopped delivering the multicasts of a member that is being
-    /// removed. The survivors compare this position.
+    /// A member that retains no delivered messages stopped delivering the multicasts of a member
+    /// that is being removed. The surviving members compare this position.
     TailPosition {
         /// The pending view.
         view: ViewId,
@@ -206,11 +206,11 @@ pub enum Trace {
         /// The higher sequence numbers that were delivered out of band.
         ahead: Vec<i64>,
     },
-    /// Not all survivors could be asked what they hold of these former members, or something that
-    /// one of them held could not be had: whether all survivors deliver the same of them is not
-    /// known. Every member that acts on such a decision says it.
+    /// It is unknown whether all surviving members deliver the same messages of these former
+    /// members: a survivor could not be queried, or a message that one of them held could not be
+    /// retrieved. Every member that applies such a decision emits this event.
     FlushIncomplete {
-        /// Whom.
+        /// The former members.
         of: Vec<Uuid>,
     },
     /// This member installed a view ahead of the sequencer's stream, and then discarded a message
@@ -219,16 +219,17 @@ pub enum Trace {
         /// The removed member.
         of: Uuid,
     },
-    /// The change to this view is not synchronous, although this member wants that. Stated before
-    /// the view.
+    /// The change to this view is not synchronous, although this member is configured for view
+    /// synchrony. Emitted before the view.
     NotSynchronous {
         /// The view.
         view: ViewId,
     },
-    /// Delivered multicasts of this member had to go before they were stable: no room. Stated once
-    /// per window; from now on they cannot be served to others when their sender is gone.
+    /// Delivered multicasts were evicted before they were stable, because the retention limit was
+    /// reached. This member can no longer retransmit them if their sender fails. Emitted once per
+    /// window.
     UnstableEvicted {
-        /// Whose.
+        /// Their sender.
         of: Uuid,
     },
     /// Multicasts were dropped because the fetched state lacks them and contains later ones of the
@@ -236,39 +237,38 @@ pub enum Trace {
     MissingFromState {
         /// Their sender.
         from: Uuid,
-        /// How many.
+        /// The number of messages.
         count: u64,
     },
-    /// What this member says of its view, whether it is the primary one, changed or was renewed.
+    /// The primary status of this member's view changed or was renewed.
     Primary {
         /// The view.
         view: ViewId,
-        /// What is said.
+        /// The status.
         primary_status: PrimaryStatus,
-        /// For how long, if that is [`PrimaryStatus::Yes`] and nothing renews it.
+        /// For [`PrimaryStatus::Yes`], the remaining lease unless it is renewed.
         lasts: Duration,
     },
-    /// All members of this view have agreed that it is primary, as far as this one has heard.
+    /// This member has learned that all members of the view agreed that it is primary.
     PrimaryFormed {
         /// The view.
         view: ViewId,
     },
-    /// So much of this member's multicasts is not stable that it may send no more, or there is
-    /// room again.
+    /// This member's send window became full of unstable multicasts, or has capacity again.
     OwnWindow {
-        /// No more.
+        /// Whether the window is full, so that no more multicasts may be sent.
         full: bool,
     },
-    /// Something from the network was dropped.
+    /// Input from the network was dropped.
     Dropped {
-        /// Why.
+        /// The reason.
         why: DropReason,
-        /// Whose, if known.
+        /// The sender, if known.
         from: Option<Uuid>,
     },
-    /// The edge: what became of the stream connection with a peer.
+    /// The state of the edge's TCP connection to a peer changed.
     Link {
-        /// Where the peer listens.
+        /// The peer's listening address.
         peer: SocketAddr,
         /// "connected", "accepted", "rejected", "replaced", "refused", "unreachable", "lost",
         /// "closed", "closed by the peer".
@@ -276,21 +276,21 @@ pub enum Trace {
     },
     /// The edge did not send a packet.
     Unsent {
-        /// Where to; `None`: to the group.
+        /// The destination; `None` for the group.
         to: Option<SocketAddr>,
-        /// Why.
+        /// The reason.
         why: DropReason,
     },
-    /// State transfer.
+    /// A step of a state transfer.
     State {
-        /// "asked", "cut" (the application is asked), "begins", "sent", "abandoned", "refused",
-        /// "received".
+        /// "asked", "cut" (the state is requested from the application), "begins", "sent",
+        /// "abandoned", "refused", "received".
         what: &'static str,
         /// The other member.
         with: Uuid,
     },
-    /// FD_SOCK2: no monitor port of this member answers; only heartbeats watch it now. No
-    /// suspicion.
+    /// FD_SOCK2 cannot reach any monitor port of a member, so only heartbeats monitor it. This is
+    /// not a suspicion.
     MonitorUnreachable {
         /// The member.
         member: Uuid,
@@ -312,7 +312,7 @@ pub struct Admitted {
     pub fragment_of: Option<i64>,
 }
 
-/// Why something from the network was dropped; each is counted.
+/// The reason why network traffic was dropped. Each reason has a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum DropReason {
@@ -322,37 +322,37 @@ pub enum DropReason {
     WrongVersion,
     /// A message of another cluster.
     WrongCluster,
-    /// A unicast that is not for this member.
+    /// A unicast for another member.
     NotForUs,
-    /// Our own multicast, come back from the network.
+    /// This member's own multicast, looped back by the network.
     OwnMulticast,
-    /// The sender is no member identity.
+    /// The sender's address is not a member UUID.
     BadSender,
-    /// From a member that is not in the view.
+    /// The sender is not in the view.
     NotAMember,
-    /// Already received.
+    /// The message was already received.
     Duplicate,
-    /// Below the window.
+    /// The sequence number is below the window.
     BelowWindow,
-    /// Too far above the window, or a queue is full.
+    /// The sequence number is too far above the window, or a queue is full.
     OverLimit,
-    /// It belongs to another view, merge, connection or incarnation.
+    /// The message belongs to another view, merge, connection or incarnation.
     Stale,
-    /// A header or payload that makes no sense here.
+    /// A header or payload is invalid in this context.
     Malformed,
     /// The member is leaving or has left.
     NotConnected,
-    /// A fault layer did it on purpose.
+    /// A fault-injection layer dropped it.
     Injected,
     /// No physical address is known.
     NoAddress,
 }
 
 impl DropReason {
-    /// How many reasons there are.
+    /// The number of reasons.
     pub const COUNT: usize = DropReason::NoAddress as usize + 1;
 
-    /// All of them.
+    /// All reasons.
     pub const ALL: [DropReason; DropReason::COUNT] = [
         DropReason::Undecodable,
         DropReason::WrongVersion,
@@ -371,7 +371,7 @@ impl DropReason {
         DropReason::NoAddress,
     ];
 
-    /// As counters are named.
+    /// Returns the name used in counters.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

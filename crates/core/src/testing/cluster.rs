@@ -1,5 +1,5 @@
-//! Several members with flow control, fragmentation, RSVP and the entry layer, on a network without
-//! delay, for tests of those layers together.
+//! A cluster whose members run flow control, fragmentation, RSVP and the admission layer, on a
+//! network without delay. It tests those layers together.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// A tagged identity, ordered like the numbers.
+/// Returns a tagged UUID. The UUIDs are ordered like `n`.
 pub(crate) fn tagged(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }
@@ -32,14 +32,14 @@ type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Solo>,
-    /// Whose application takes what is delivered.
+    /// Whether each member's application consumes its deliveries.
     pub(crate) consuming: Vec<bool>,
-    /// Delivered and not taken.
+    /// The deliveries that each member has not consumed yet.
     pub(crate) unread: Vec<Vec<MessageList>>,
-    /// Everything delivered: sender and payload.
+    /// All deliveries of each member, as (sender, payload).
     pub(crate) delivered: Vec<Vec<(Uuid, Bytes)>>,
     pub(crate) resolved: Vec<Vec<(OpId, OpResult)>>,
-    /// Calls of methods that the application was told of.
+    /// The RPC requests that each member's application has received.
     pub(crate) requested: Vec<Vec<Requested>>,
     pub(crate) blocked: Vec<Vec<(Option<OpId>, Vec<Uuid>)>>,
     pub(crate) traces: Vec<Vec<(Time, Trace)>>,
@@ -49,7 +49,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Tagged members 1 to `n` in one view.
+    /// Creates tagged members 1 to `n` in one view.
     pub(crate) fn new(n: u64, mfc: &MfcConfig, ufc: &UfcConfig, frag_size: u64) -> Self {
         Self::of((1..=n).map(tagged).collect(), mfc, ufc, frag_size)
     }
@@ -58,7 +58,7 @@ impl Cluster {
         Self::over(&Vec::new, ids, mfc, ufc, frag_size)
     }
 
-    /// Tagged members 1 to `n` with SEQUENCER above flow control.
+    /// Creates tagged members 1 to `n` with SEQUENCER above flow control.
     pub(crate) fn ordered(n: u64, mfc: &MfcConfig, ufc: &UfcConfig, frag_size: u64) -> Self {
         let sequencer = || -> Vec<Box<dyn Protocol>> {
             [Box::new(Sequencer::new(SequencerConfig::default())) as Box<dyn Protocol>].into()
@@ -67,7 +67,7 @@ impl Cluster {
         Self::around(&Vec::new, &sequencer, ids, mfc, ufc, frag_size)
     }
 
-    /// With the layers that `below` makes under all others.
+    /// Creates a cluster with the layers from `below` under all others.
     pub(crate) fn over(
         below: &dyn Fn() -> Vec<Box<dyn Protocol>>,
         ids: Vec<Uuid>,
@@ -78,7 +78,7 @@ impl Cluster {
         Self::around(below, &Vec::new, ids, mfc, ufc, frag_size)
     }
 
-    /// As [`Cluster::over`], and with the layers that `middle` makes above flow control.
+    /// Like [`Cluster::over`], and adds the layers from `middle` above flow control.
     fn around(
         below: &dyn Fn() -> Vec<Box<dyn Protocol>>,
         middle: &dyn Fn() -> Vec<Box<dyn Protocol>>,
@@ -129,17 +129,17 @@ impl Cluster {
     }
 
     /// Installs a view of these members at each of them.
-    pub(crate) fn install(&mut self, who: &[usize]) {
-        let ids: Vec<Uuid> = who.iter().map(|i| self.id(*i)).collect();
+    pub(crate) fn install(&mut self, indices: &[usize]) {
+        let ids: Vec<Uuid> = indices.iter().map(|i| self.id(*i)).collect();
         let view = View::new(self.next_view, ids[0], ids);
-        self.install_view(who, view);
+        self.install_view(indices, view);
     }
 
     /// Installs this view at each of these members.
-    pub(crate) fn install_view(&mut self, who: &[usize], view: View) {
+    pub(crate) fn install_view(&mut self, indices: &[usize], view: View) {
         let view = Arc::new(view);
         self.next_view = view.id.id + 1;
-        for i in who {
+        for i in indices {
             self.members[*i].install(Arc::clone(&view));
         }
     }
@@ -152,19 +152,19 @@ impl Cluster {
         &mut self,
         i: usize,
         message: Message,
-        how: impl FnOnce(&mut SendRequest),
+        configure: impl FnOnce(&mut SendRequest),
     ) -> OpId {
         let op = OpId(self.next_op);
         self.next_op += 1;
         let mut send =
             SendRequest { op: Some(op), message, try_only: false, deadline: None, sync: None };
-        how(&mut send);
+        configure(&mut send);
         let now = self.members[i].now;
         self.members[i].stack.submit(now, Command::Send(send));
         op
     }
 
-    /// A multicast of `n` bytes, each of them `fill`.
+    /// Multicasts `n` bytes of value `fill` from member `i`.
     pub(crate) fn cast(&mut self, i: usize, n: usize, fill: u8) -> OpId {
         self.send(i, Message::multicast(Body::bytes([fill].repeat(n))))
     }
@@ -174,7 +174,7 @@ impl Cluster {
         self.send(i, Message::unicast(to, Body::bytes([fill].repeat(n))))
     }
 
-    /// A command of the application of `i`.
+    /// Submits a command to member `i`.
     pub(crate) fn command(&mut self, i: usize, command: Command) {
         let now = self.members[i].now;
         self.members[i].stack.submit(now, command);
@@ -190,7 +190,7 @@ impl Cluster {
         self.members[i].stack.submit(now, Command::Cancel(op));
     }
 
-    /// Moves messages and consumes until nothing happens any more.
+    /// Exchanges and consumes messages until the cluster is idle.
     pub(crate) fn step(&mut self) {
         for _ in 0..10_000 {
             exchange(&mut self.members, &mut self.lose);
@@ -202,12 +202,12 @@ impl Cluster {
                 return;
             }
         }
-        panic!("the members never come to rest");
+        panic!("the cluster did not become idle");
     }
 
     fn drain(&mut self, i: usize) -> bool {
         let mut consumed = Vec::new();
-        for ev in self.members[i].told() {
+        for ev in self.members[i].app_events() {
             match ev {
                 AppEvent::Deliver(MessageBatch::List(d)) => {
                     let bytes = |m: &crate::Message| m.body.as_bytes().cloned().unwrap_or_default();
@@ -233,7 +233,7 @@ impl Cluster {
         busy
     }
 
-    /// The application of `i` takes its oldest unread delivery.
+    /// Consumes the oldest unread delivery of member `i`. Returns whether there was one.
     pub(crate) fn take_one(&mut self, i: usize) -> bool {
         if self.unread[i].is_empty() {
             return false;
@@ -244,7 +244,7 @@ impl Cluster {
         true
     }
 
-    /// The application of `i` takes everything, now and from now on.
+    /// Makes member `i` consume all unread and future deliveries.
     pub(crate) fn resume(&mut self, i: usize) {
         self.consuming[i] = true;
         while self.take_one(i) {}
@@ -283,16 +283,16 @@ impl Cluster {
         self.result(i, op) == Some(&OpResult::Sent)
     }
 
-    /// The account of `i` with `peer`.
+    /// Returns the credit account of member `i` with `peer`.
     pub(crate) fn account(&self, i: usize, pool: Pool, peer: usize) -> CreditAccount {
         let Some(list) = self.members[i].ask(|reply| Query::Credits(pool, reply)) else {
-            panic!("nobody keeps accounts");
+            panic!("no layer has credit accounts");
         };
         let id = self.id(peer);
         *list.iter().find(|a| a.peer == id).expect("every member has an account")
     }
 
-    /// A gauge of `i`.
+    /// Returns the value of a gauge of member `i`.
     pub(crate) fn gauge(&self, i: usize, layer: &str, name: &str) -> u64 {
         let mut found = None;
         self.members[i].stack.inspect(&mut |l, n, v| {
@@ -303,8 +303,8 @@ impl Cluster {
         found.expect("the gauge exists")
     }
 
-    /// When `i` did what `what` recognises.
-    pub(crate) fn times(&self, i: usize, what: impl Fn(&Trace) -> bool) -> Vec<Time> {
-        self.traces[i].iter().filter(|(_, t)| what(t)).map(|(at, _)| *at).collect()
+    /// Returns the times of the trace events of member `i` that match `predicate`.
+    pub(crate) fn times(&self, i: usize, predicate: impl Fn(&Trace) -> bool) -> Vec<Time> {
+        self.traces[i].iter().filter(|(_, t)| predicate(t)).map(|(at, _)| *at).collect()
     }
 }

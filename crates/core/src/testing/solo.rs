@@ -1,5 +1,5 @@
-//! Small stacks for tests of single protocols: a floor that stands for the network, a probe that
-//! records what reaches the top, and a harness with a clock of its own.
+//! Small stacks for testing single protocols: a stub transport, probes that record events, and a
+//! harness with a virtual clock.
 
 use crate::stack::net::{NetEvent, NetOp, OutFrame, Route};
 use crate::stack::protocol::{Flow, Interests, Protocol, Spec, Traffic};
@@ -15,19 +15,19 @@ use bytes::Bytes;
 use core::time::Duration;
 use std::sync::Mutex;
 
-/// A member identity from a small number; ordered like the numbers.
+/// Returns a member UUID. The UUIDs are ordered like `n`.
 pub(crate) fn id(n: u64) -> Uuid {
     Uuid::new(n, n)
 }
 
-/// A view with these members, created by the first.
+/// Returns a view of these members, created by the first.
 pub(crate) fn view(n: u64, members: &[u64]) -> Arc<View> {
     let m: Vec<Uuid> = members.iter().map(|m| id(*m)).collect();
     Arc::new(View::new(n, m[0], m))
 }
 
-/// Stands for the transport: every message going down becomes one frame, every frame that comes in
-/// becomes one batch per class. Multicasts are looped back.
+/// A stub transport. It sends each message as one frame, delivers each received frame as one batch
+/// per class, and loops multicasts back.
 #[derive(Debug)]
 pub(crate) struct Floor;
 
@@ -82,7 +82,7 @@ impl Protocol for Floor {
     }
 }
 
-/// Records events that pass.
+/// A layer that records the events that pass it.
 #[derive(Debug)]
 pub(crate) struct Probe(pub(crate) Arc<Mutex<Vec<(Dir, Event)>>>);
 
@@ -94,7 +94,7 @@ impl Protocol for Probe {
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, _cx: &mut Cx<'_>) -> Flow {
-        self.0.lock().expect("no test panics while it holds this").push((dir, ev.clone()));
+        self.0.lock().expect("the lock is not poisoned").push((dir, ev.clone()));
         Flow::Pass
     }
 
@@ -107,7 +107,7 @@ impl Protocol for Probe {
     }
 }
 
-/// One stack: floor, a probe below the layers under test, the layers, a probe above.
+/// A test stack: [`Floor`], a probe, the layers under test, and another probe.
 pub(crate) struct Solo {
     pub(crate) stack: Stack,
     pub(crate) now: Time,
@@ -119,7 +119,7 @@ pub(crate) struct Solo {
 }
 
 impl Solo {
-    /// A started member `id(me)` of cluster "test" with these layers, bottom first.
+    /// Starts member `id(me)` of cluster "test" with these layers, bottom first.
     pub(crate) fn new(me: u64, layers: Vec<Box<dyn Protocol>>) -> Self {
         let (below, above) = (Arc::default(), Arc::default());
         let mut all: Vec<Box<dyn Protocol>> =
@@ -129,7 +129,7 @@ impl Solo {
         Self::start(me, id(me), all, below, above)
     }
 
-    /// A started member `local` whose top layer is the last of `layers`.
+    /// Starts member `local` without an upper probe, so that the last of `layers` is the top layer.
     pub(crate) fn topped(me: u64, local: Uuid, layers: Vec<Box<dyn Protocol>>) -> Self {
         let below = Arc::default();
         let mut all: Vec<Box<dyn Protocol>> =
@@ -158,7 +158,7 @@ impl Solo {
         Self { stack, now: Time::ZERO, below, above, top }
     }
 
-    /// Installs a view as GMS would: group facts, then the event down and up through the layers.
+    /// Installs a view as GMS does: updates the group state, then sends the event down and up.
     pub(crate) fn install(&mut self, v: Arc<View>) {
         self.stack.inject_change(GroupChange::View(Some(Arc::clone(&v))));
         self.stack.inject_event(
@@ -170,17 +170,17 @@ impl Solo {
         self.stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(v)));
     }
 
-    /// An event travelling down from the top.
+    /// Injects an event that travels down from the top.
     pub(crate) fn event_down(&mut self, ev: Event) {
         self.stack.inject_event(self.now, self.top, Dir::Down, ev);
     }
 
-    /// An event travelling up from the floor.
+    /// Injects an event that travels up from the transport.
     pub(crate) fn event_up(&mut self, ev: Event) {
         self.stack.inject_event(self.now, 1, Dir::Up, ev);
     }
 
-    /// The application sends.
+    /// Submits a send of the application.
     pub(crate) fn send(&mut self, m: wire::Message, op: Option<crate::OpId>) {
         let send = crate::types::send::SendRequest {
             op,
@@ -192,12 +192,12 @@ impl Solo {
         self.stack.submit(self.now, Command::Send(send));
     }
 
-    /// A message of `from` arrives.
+    /// Receives a message from member `from`.
     pub(crate) fn arrive(&mut self, from: u64, m: wire::Message) {
         self.arrive_all(from, [m]);
     }
 
-    /// Messages of `from` arrive in one frame.
+    /// Receives messages from member `from` in one frame.
     pub(crate) fn arrive_all(&mut self, from: u64, ms: impl IntoIterator<Item = wire::Message>) {
         let messages: Vec<wire::Message> = ms
             .into_iter()
@@ -212,7 +212,7 @@ impl Solo {
         self.stack.receive(self.now, NetEvent::Frame { frame, from: None });
     }
 
-    /// Lets time pass, firing timers when they are due, ending a turn each time.
+    /// Advances time by `d`, running a turn whenever a timer is due.
     pub(crate) fn run(&mut self, d: Duration) {
         let end = self.now + d;
         self.stack.end_turn(self.now);
@@ -224,7 +224,7 @@ impl Solo {
         self.now = end;
     }
 
-    /// The messages that went to the network since the last call.
+    /// Returns the messages sent to the network since the last call.
     pub(crate) fn sent(&mut self) -> Vec<wire::Message> {
         self.stack.end_turn(self.now);
         let mut out = Vec::new();
@@ -236,15 +236,15 @@ impl Solo {
         out
     }
 
-    /// What the application was told since the last call.
-    pub(crate) fn told(&mut self) -> Vec<AppEvent> {
+    /// Returns the application events emitted since the last call.
+    pub(crate) fn app_events(&mut self) -> Vec<AppEvent> {
         core::iter::from_fn(|| self.stack.poll_app()).collect()
     }
 
-    /// The byte payloads delivered to the application since the last call, with their senders.
+    /// Returns the byte payloads delivered since the last call, with their senders.
     pub(crate) fn delivered(&mut self) -> Vec<(Uuid, Bytes)> {
         let mut out = Vec::new();
-        for ev in self.told() {
+        for ev in self.app_events() {
             if let AppEvent::Deliver(MessageBatch::List(d)) = ev {
                 let bytes = |m: &Message| m.body.as_bytes().cloned().unwrap_or_default();
                 out.extend(d.messages.iter().map(|m| (d.from, bytes(m))));
@@ -253,13 +253,14 @@ impl Solo {
         out
     }
 
-    /// A query to the layers.
+    /// Queries the layers, top first.
     pub(crate) fn ask<T>(&self, q: impl FnOnce(&crate::Reply<T>) -> Query<'_>) -> Option<T> {
         self.stack.ask(q)
     }
 }
 
-/// Several [`Solo`]s on a perfect network without delay.
+/// Exchanges messages between the members without delay until none is left. Drops those for which
+/// `lose(from, to, message)` returns `true`.
 pub(crate) fn exchange(
     members: &mut [Solo],
     mut lose: impl FnMut(Uuid, Uuid, &wire::Message) -> bool,
@@ -286,10 +287,10 @@ pub(crate) fn exchange(
             return;
         }
     }
-    panic!("the members never stop talking");
+    panic!("the message exchange did not terminate");
 }
 
-/// Lets time pass for all of them alike, exchanging messages whenever somebody's timer is due.
+/// Advances the time of all members by `d`, exchanging messages whenever a timer is due.
 pub(crate) fn pass_time(
     members: &mut [Solo],
     d: Duration,
@@ -310,5 +311,5 @@ pub(crate) fn pass_time(
         }
         exchange(members, &mut lose);
     }
-    panic!("timers never rest");
+    panic!("timers fired too often");
 }

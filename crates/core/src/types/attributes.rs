@@ -1,5 +1,5 @@
-//! Configuration attributes: one declaration per attribute yields the typed field, its default, its
-//! documentation and access by JGroups' name.
+//! Configuration attributes. One declaration yields the typed field, its default, its
+//! documentation, and access by its JGroups name.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -10,31 +10,31 @@ use core::time::Duration;
 /// An attribute's static description.
 #[derive(Clone, Copy, Debug)]
 pub struct AttrInfo {
-    /// JGroups' name.
+    /// The JGroups name.
     pub name: &'static str,
-    /// What it means, with unit and default.
+    /// The documentation, including unit and default.
     pub doc: &'static str,
-    /// The kind of value.
+    /// A description of the accepted values.
     pub kind: &'static str,
 }
 
-/// Why an attribute could not be set.
+/// The error returned when an attribute cannot be set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AttrError {
-    /// There is no such attribute; the nearest name, if one is near.
+    /// The attribute does not exist.
     Unknown {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// The nearest existing name.
+        /// The most similar existing name, if any is close.
         nearest: Option<&'static str>,
     },
-    /// The value cannot be read as what the attribute holds.
+    /// The value cannot be parsed as the attribute's type.
     BadValue {
         /// The attribute.
         name: &'static str,
-        /// What was given.
+        /// The given value.
         value: String,
-        /// What is expected.
+        /// A description of the accepted values.
         expected: &'static str,
     },
 }
@@ -57,25 +57,25 @@ impl core::error::Error for AttrError {}
 
 /// Access to a configuration by attribute names.
 pub trait Attributes {
-    /// The protocol's name.
+    /// Returns the protocol's name.
     fn protocol(&self) -> &'static str;
-    /// What the protocol is for.
+    /// Returns a description of the protocol.
     fn purpose(&self) -> &'static str;
-    /// All attributes, in order of declaration.
+    /// Returns all attributes in declaration order.
     fn list(&self) -> &'static [AttrInfo];
-    /// The value of one attribute as text.
+    /// Returns the value of an attribute as text.
     fn show(&self, name: &str) -> Option<String>;
     /// Sets one attribute from text.
     fn set(&mut self, name: &str, value: &str) -> Result<(), AttrError>;
 }
 
-/// A kind of attribute value.
+/// A type that an attribute can have.
 pub trait AttrValue: Sized {
-    /// What the value looks like, for errors.
+    /// A description of the accepted values, for error messages.
     const KIND: &'static str;
-    /// From text, with JGroups' units.
+    /// Parses a value, accepting JGroups' units.
     fn parse(text: &str) -> Option<Self>;
-    /// To text.
+    /// Formats the value.
     fn show(&self) -> String;
 }
 
@@ -174,7 +174,8 @@ impl<T: AttrValue> AttrValue for Option<T> {
     }
 }
 
-/// The name in `names` nearest to `name`, if it is near enough to be a slip.
+/// Returns the entry of `names` that is closest to `name`, if the difference is small enough to be
+/// a typo.
 #[must_use]
 pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     names
@@ -206,7 +207,7 @@ fn edit_distance(a: &str, b: &str) -> usize {
 /// rgroups_core::attributes! {
 ///     /// An example.
 ///     pub struct ExampleConfig for "EXAMPLE" {
-///         /// How long. Milliseconds, default 1 s.
+///         /// The timeout. Default 1 s.
 ///         timeout: core::time::Duration = core::time::Duration::from_secs(1),
 ///     }
 /// }
@@ -293,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_those_of_jgroups() {
+    fn units_match_jgroups() {
         assert_eq!(ByteSize::parse("4M"), Some(ByteSize(4_000_000)));
         assert_eq!(ByteSize::parse("60k"), Some(ByteSize(60_000)));
         assert_eq!(Duration::parse("1.5s"), Some(Duration::from_millis(1500)));
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_finds_the_nearest_name() {
+    fn typo_suggests_the_nearest_name() {
         let names = ["recv_buf_size", "send_buf_size"];
         assert_eq!(nearest("recv_buf_sise", names.into_iter()), Some("recv_buf_size"));
         assert_eq!(nearest("colour", names.into_iter()), None);

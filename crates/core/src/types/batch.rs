@@ -1,78 +1,82 @@
-//! What travels up: messages of one sender, all to the group or all to this member, all regular or
-//! all out of band.
+//! Batches of received messages. The messages of a batch have the same sender and the same class:
+//! multicast or unicast, and regular or out of band.
 
 use crate::wire::ProtId;
 use crate::{Message, Uuid};
 use alloc::vec::Vec;
 
-/// A set of protocol ids; tells which layers have a header somewhere in a batch.
+/// A bit set of protocol ids, recording which layers have a header in a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks(u128);
 
 impl Marks {
-    /// Ids outside 0..=126 share one mark.
+    /// Returns the mark of one protocol. Ids outside `0..=126` share one bit.
     #[must_use]
     pub fn of(id: ProtId) -> Marks {
         let bit = u32::try_from(id.0).unwrap_or(127).min(127);
         Marks(1 << bit)
     }
 
-    /// Adds `other`.
+    /// Adds the ids of `other`.
     pub fn add(&mut self, other: Marks) {
         self.0 |= other.0;
     }
 
-    /// Whether anything is in both.
+    /// Returns whether the two sets intersect.
     #[must_use]
     pub fn meets(self, other: Marks) -> bool {
         self.0 & other.0 != 0
     }
 }
 
-/// Messages on their way up. Header marks are kept by every way of adding a message; a removed
-/// message may leave a mark behind, which costs a visit and changes nothing.
+/// Messages travelling up the stack.
+///
+/// Adding a message always updates the header marks. Removing one may leave a stale mark, which
+/// only causes an unnecessary call of that layer.
 #[derive(Debug, Clone)]
 pub struct Batch {
     /// The sender of all messages.
     pub src: Uuid,
-    /// To the whole group.
+    /// Whether the messages are multicasts.
     pub multicast: bool,
-    /// Out of band.
+    /// Whether the messages are out of band.
     pub oob: bool,
     messages: Vec<Message>,
     marks: Marks,
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new(src: Uuid, multicast: bool, oob: bool) -> Self {
         Self { src, multicast, oob, messages: Vec::new(), marks: Marks::default() }
     }
 
-    /// A batch of one message, classed by its destination and flags.
+    /// Creates a batch of one message, whose destination and flags determine the class.
     #[must_use]
     pub fn of(src: Uuid, m: Message) -> Self {
-        // Exactly one place: a push would make room for four, and such batches queue up in numbers.
-        Self::begun(src, m, 1)
+        // Allocate exactly one slot. A push would reserve four, and many such batches can be
+        // queued.
+        Self::with_first(src, m, 1)
     }
 
-    /// A batch of one message, as [`Batch::of`], with room for so many.
+    /// Like [`Batch::of`], but reserves space for `capacity` messages.
     #[must_use]
-    pub(crate) fn begun(src: Uuid, m: Message, room: usize) -> Self {
+    pub(crate) fn with_first(src: Uuid, m: Message, capacity: usize) -> Self {
         let mut b = Self::new(src, m.is_multicast(), m.has(crate::wire::Flags::OOB));
-        b.messages = Vec::with_capacity(room.max(1));
+        b.messages = Vec::with_capacity(capacity.max(1));
         b.push(m);
         b
     }
 
-    /// An empty batch of the same class.
+    /// Creates an empty batch with the same sender and class.
     #[must_use]
     pub fn like(&self) -> Self {
         Self::new(self.src, self.multicast, self.oob)
     }
 
-    /// Whether this is a batch of regular multicasts and `m`, of the same sender, another one.
+    /// Returns whether this batch holds regular multicasts and `m` is one too. The caller ensures
+    /// that the sender is the same.
     pub(crate) fn continues(&self, m: &Message) -> bool {
         self.multicast && !self.oob && m.is_multicast() && !m.has(crate::wire::Flags::OOB)
     }
@@ -89,13 +93,13 @@ impl Batch {
         }
     }
 
-    /// The messages.
+    /// Returns the messages.
     #[must_use]
     pub fn messages(&self) -> &[Message] {
         &self.messages
     }
 
-    /// The messages, to be changed in place. Call [`Batch::remark`] after adding headers.
+    /// Returns the messages for modification. Call [`Batch::remark`] after adding headers.
     pub fn messages_mut(&mut self) -> &mut [Message] {
         &mut self.messages
     }
@@ -112,14 +116,14 @@ impl Batch {
         self.marks = marks;
     }
 
-    /// Which layers have headers here.
+    /// Returns the protocols that have a header in this batch.
     #[must_use]
     pub fn marks(&self) -> Marks {
         self.marks
     }
 
-    /// Keeps the messages for which `keep` says true. The others are dropped unseen by upper
-    /// layers: settle their receipts first if they carry any.
+    /// Keeps only the messages for which `keep` returns `true`. Upper layers never see the others,
+    /// so the caller must settle their receipts first.
     pub fn retain(&mut self, keep: impl FnMut(&mut Message) -> bool) {
         self.messages.retain_mut(keep);
     }
@@ -130,7 +134,7 @@ impl Batch {
         core::mem::take(&mut self.messages)
     }
 
-    /// Puts `messages` in, replacing what is there.
+    /// Replaces the messages and recomputes the header marks.
     pub fn replace(&mut self, messages: Vec<Message>) {
         self.messages = messages;
         self.remark();
@@ -141,7 +145,7 @@ impl Batch {
         self.messages.remove(i)
     }
 
-    /// The part from message `i` on, removed into a batch of the same class.
+    /// Moves the messages from index `i` on into a new batch of the same class.
     pub fn split_off(&mut self, i: usize) -> Batch {
         let mut tail = self.like();
         tail.messages = self.messages.split_off(i);
@@ -149,13 +153,13 @@ impl Batch {
         tail
     }
 
-    /// How many messages.
+    /// Returns the number of messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.messages.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the batch has no messages.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()

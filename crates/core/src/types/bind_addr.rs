@@ -1,25 +1,27 @@
-//! Which of its host's addresses a member uses, as text. What it means is for the driver, which
-//! knows the interfaces.
+//! The rule that selects a member's local address. The driver resolves it, because only the driver
+//! knows the network interfaces.
 
 use crate::types::attributes::AttrValue;
 use alloc::string::{String, ToString};
 use core::fmt;
 use core::net::IpAddr;
 
-/// JGroups' `bind_addr`: an address, the name of an interface or of a host, one of `GLOBAL`,
-/// `SITE_LOCAL`, `LINK_LOCAL`, `NON_LOOPBACK` and `LOOPBACK`, a pattern such as
-/// `match-interface:eth.*`, or several of these with commas, of which the first that matches counts.
+/// The value of JGroups' `bind_addr`.
+///
+/// It is an IP address, an interface or host name, one of `GLOBAL`, `SITE_LOCAL`, `LINK_LOCAL`,
+/// `NON_LOOPBACK` and `LOOPBACK`, a pattern such as `match-interface:eth.*`, or a comma-separated
+/// list of these. In a list, the first match wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindAddr(String);
 
 impl BindAddr {
-    /// The text.
+    /// Returns the rule as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The address, if it is written out and nothing else is.
+    /// Returns the address if the rule is a single IP address literal.
     #[must_use]
     pub fn literal(&self) -> Option<IpAddr> {
         self.0.parse().ok()
@@ -41,7 +43,7 @@ impl fmt::Display for BindAddr {
 impl AttrValue for BindAddr {
     const KIND: &'static str = "an address, the name of an interface or host, GLOBAL, SITE_LOCAL, \
         LINK_LOCAL, NON_LOOPBACK, LOOPBACK, match-interface:, match-host: or match-address: with a \
-        pattern, or a list of these with commas";
+        pattern, or a comma-separated list of these";
 
     fn parse(text: &str) -> Option<Self> {
         let text = text.trim();

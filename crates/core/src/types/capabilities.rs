@@ -1,8 +1,11 @@
-//! Who is one of us. Members of this toolkit carry a mark in their identity, so what they can do is
-//! known from the view alone (DECISIONS 2): a UUID of version 8, variant 10, with a fixed 16-bit tag
-//! and 24 capability bits at the end. Java generates version 4, which no tagged identity equals.
-//! Everything else is random, and the order of members compares the most significant half first, so
-//! elections are not biased.
+//! Capability flags encoded in member UUIDs.
+//!
+//! An rgroups member has a tagged UUID, so the view alone shows which extensions each member
+//! supports. The UUID has version 8 and variant `0b10`, and ends in a fixed 16-bit tag and 24
+//! capability bits. JGroups generates version 4 UUIDs, which never equal a tagged one.
+//!
+//! All other bits are random. Members are ordered by the most significant half first, so the tag
+//! does not bias elections.
 
 use crate::{Rng, Uuid};
 
@@ -16,13 +19,14 @@ const VERSION: u64 = 0x8000;
 const VARIANT_MASK: u64 = 0b11 << 62;
 const VARIANT: u64 = 0b10 << 62;
 
-/// A fresh identity with these capability bits.
+/// Creates a random tagged UUID with these capability bits.
 #[must_use]
 pub fn make(rng: &mut Rng, capabilities: u32) -> Uuid {
     tagged(rng.next_u64(), rng.next_u64(), capabilities)
 }
 
-/// An identity from 128 random bits, some of which give way to the mark.
+/// Creates a tagged UUID from 128 random bits, overwriting the version, variant, tag and capability
+/// bits.
 #[must_use]
 pub fn tagged(msb: u64, lsb: u64, capabilities: u32) -> Uuid {
     let msb = (msb & !VERSION_MASK) | VERSION;
@@ -33,7 +37,7 @@ pub fn tagged(msb: u64, lsb: u64, capabilities: u32) -> Uuid {
     )
 }
 
-/// Whether `m` is a member of this toolkit.
+/// Returns whether `m` is an rgroups member.
 #[must_use]
 pub fn is_rgroups(m: Uuid) -> bool {
     m.msb & VERSION_MASK == VERSION
@@ -41,87 +45,89 @@ pub fn is_rgroups(m: Uuid) -> bool {
         && (m.lsb & TAG_MASK) >> TAG_SHIFT == TAG
 }
 
-/// Takes part in tail repair: keeps what it delivered until it is stable, and agrees with others of
-/// this capability on the last messages of members that are gone.
+/// The member takes part in tail repair: it retains delivered messages until they are stable, and
+/// agrees with other such members on the last messages of departed members.
 pub const TAIL_REPAIR: u32 = 1;
 
-/// Whether `m` takes part in tail repair.
+/// Returns whether `m` takes part in tail repair.
 #[must_use]
 pub fn repairs_tails(m: Uuid) -> bool {
     capabilities(m) & TAIL_REPAIR != 0
 }
 
-/// Whether `a` and `b` exchange reports about the last messages of members that are gone. Members
-/// that keep copies repair the differences; those that keep none only detect them.
+/// Returns whether `a` and `b` exchange reports about the tails of departed members. Members that
+/// retain messages repair the differences; members that retain none only detect them.
 #[must_use]
 pub fn share_tails(a: Uuid, b: Uuid) -> bool {
     is_rgroups(a) && is_rgroups(b) && repairs_tails(a) == repairs_tails(b)
 }
 
-/// Agrees on stable messages by numbers alone, in the order of the view.
+/// The member supports reference digests: stability reports that list sequence numbers in view
+/// order, without addresses.
 pub const REFERENCE_DIGESTS: u32 = 2;
 
-/// Whether `m` understands reports of stability that refer to the view.
+/// Returns whether `m` supports stability reports with reference digests.
 #[must_use]
-pub fn refers_to_views(m: Uuid) -> bool {
+pub fn has_reference_digests(m: Uuid) -> bool {
     capabilities(m) & REFERENCE_DIGESTS != 0
 }
 
-/// Answers the steps of a flush.
+/// The member responds to the requests of a flush.
 pub const FLUSH: u32 = 4;
 
-/// Whether `m` takes part in a flush.
+/// Returns whether `m` takes part in flushes.
 #[must_use]
 pub fn flushes(m: Uuid) -> bool {
     capabilities(m) & FLUSH != 0
 }
 
-/// Takes part in the agreement on primary views.
+/// The member takes part in the agreement on primary views.
 pub const PRIMARY: u32 = 8;
 
-/// Whether `m` has a vote in the agreement on primary views.
+/// Returns whether `m` has a vote in the agreement on primary views.
 #[must_use]
 pub fn votes(m: Uuid) -> bool {
     capabilities(m) & PRIMARY != 0
 }
 
-/// Asks suspects on behalf of others.
+/// The member probes suspects on behalf of other members.
 pub const VERIFIES: u32 = 16;
 
-/// Whether `m` asks suspects on behalf of others.
+/// Returns whether `m` probes suspects on behalf of other members.
 #[must_use]
 pub fn verifies(m: Uuid) -> bool {
     capabilities(m) & VERIFIES != 0
 }
 
-/// Installs no view before all who come with it have delivered the same.
+/// The member installs a view only after all members that enter it from the same view have
+/// delivered the same messages.
 pub const VIEW_SYNCHRONY: u32 = 32;
 
-/// Whether `m` takes part in synchronous changes of the view.
+/// Returns whether `m` takes part in synchronous view changes.
 #[must_use]
 pub fn synchronizes(m: Uuid) -> bool {
     capabilities(m) & VIEW_SYNCHRONY != 0
 }
 
-/// Has COUNTER: acknowledges what it is told as a backup, and remembers requests.
+/// The member runs COUNTER: it acknowledges updates as a backup, and remembers requests.
 pub const COUNTS: u32 = 64;
 
-/// Whether `m` acknowledges changes of counters, and remembers requests.
+/// Returns whether `m` acknowledges counter updates and remembers requests.
 #[must_use]
 pub fn counts(m: Uuid) -> bool {
     capabilities(m) & COUNTS != 0
 }
 
-/// Has LOCK.
+/// The member runs LOCK.
 pub const LOCKS: u32 = 128;
 
-/// Whether `m` has LOCK.
+/// Returns whether `m` runs LOCK.
 #[must_use]
 pub fn locks(m: Uuid) -> bool {
     capabilities(m) & LOCKS != 0
 }
 
-/// The capability bits of `m`; none for a member of another implementation.
+/// Returns the capability bits of `m`, or 0 for a JGroups member.
 #[must_use]
 pub fn capabilities(m: Uuid) -> u32 {
     if is_rgroups(m) { (m.lsb & CAPABILITIES_MASK) as u32 } else { 0 }
@@ -132,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_made_identity_is_recognised_with_its_capabilities() {
+    fn tagged_uuid_carries_its_capabilities() {
         let mut rng = Rng::new(1);
         for caps in [0, 1, 0x80, 0x80_0000, 0xff_ffff] {
             let m = make(&mut rng, caps);
@@ -142,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_of_java_is_not_ours() {
+    fn jgroups_uuid_has_no_capabilities() {
         let version_4 = Uuid::new(0x1122_3344_5566_4778, VARIANT | TAG << TAG_SHIFT | 0xff);
         assert!(!is_rgroups(version_4));
         assert_eq!(capabilities(version_4), 0);

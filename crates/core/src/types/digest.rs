@@ -1,20 +1,20 @@
-//! Digests as protocols use them: per member the highest number delivered and received. There are
-//! two kinds, and they are two types: a [`Digest`] names its members and can be used anywhere; a
-//! [`ReferenceDigest`] has only the numbers, in the order of one view, and nothing can be done with
-//! it but with that view.
+//! Digests: the highest delivered and highest received sequence number of each member.
+//!
+//! A [`Digest`] names its members and is self-contained. A [`ReferenceDigest`] holds only the
+//! sequence numbers, in the member order of one view, and can be interpreted only with that view.
 
 use crate::wire::SeqnoPair;
 use crate::{Uuid, View, ViewId, wire};
 use alloc::vec::Vec;
 
-/// A full digest: it names its members, once each.
+/// A full digest, which names each of its members once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     entries: Vec<(Uuid, SeqnoPair)>,
 }
 
 impl Digest {
-    /// The entry of `m`.
+    /// Returns the entry of `m`.
     #[must_use]
     pub fn get(&self, m: Uuid) -> Option<SeqnoPair> {
         self.entries.iter().find(|(x, _)| *x == m).map(|(_, p)| *p)
@@ -28,7 +28,7 @@ impl Digest {
         }
     }
 
-    /// Raises the entry of `m` to at least `pair`, each number on its own.
+    /// Raises each of the two sequence numbers of `m` to at least its value in `pair`.
     pub fn raise(&mut self, m: Uuid, pair: SeqnoPair) {
         let old = self.get(m).unwrap_or(pair);
         let raised = SeqnoPair {
@@ -38,31 +38,31 @@ impl Digest {
         self.set(m, raised);
     }
 
-    /// All entries, in order of insertion.
+    /// Returns the entries in insertion order.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, SeqnoPair)> + '_ {
         self.entries.iter().copied()
     }
 
-    /// How many members are named.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether nobody is named.
+    /// Returns whether the digest has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Whether exactly the members of `view` are named, in any order.
+    /// Returns whether the digest names exactly the members of `view`, in any order.
     #[must_use]
     pub fn covers(&self, view: &View) -> bool {
         self.len() == view.members.len() && view.members.iter().all(|m| self.get(*m).is_some())
     }
 
-    /// From the wire; `None` if an entry is no member identity, is named twice or has
-    /// `received < delivered` or a negative number.
+    /// Converts from the wire type. Returns `None` if an address is not a member UUID or occurs
+    /// twice, or if an entry has a negative sequence number or `received < delivered`.
     #[must_use]
     pub fn from_wire(d: &wire::Digest) -> Option<Digest> {
         let mut out = Digest { entries: Vec::with_capacity(d.entries.len()) };
@@ -77,14 +77,14 @@ impl Digest {
         (!ids.windows(2).any(|w| w[0] == w[1])).then_some(out)
     }
 
-    /// To the wire, with addresses.
+    /// Converts to the wire type, including the addresses.
     #[must_use]
     pub fn to_wire(&self) -> wire::Digest {
         wire::Digest { entries: self.iter().map(|(m, p)| (m.into(), p)).collect() }
     }
 }
 
-/// A reference digest: one pair for each member of a view, in its order, without the members.
+/// A digest without addresses: one pair of sequence numbers per member of a view, in view order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReferenceDigest {
     view: ViewId,
@@ -92,7 +92,7 @@ pub struct ReferenceDigest {
 }
 
 impl ReferenceDigest {
-    /// What `digest` says of the members of `view`; `None` if it lacks one of them.
+    /// Selects the entries of the members of `view`. Returns `None` if `digest` lacks one of them.
     #[must_use]
     pub fn of(view: &View, digest: &Digest) -> Option<Self> {
         let in_order = digest.entries.iter().map(|(m, _)| m).eq(view.members.iter());
@@ -103,35 +103,35 @@ impl ReferenceDigest {
         Some(Self { view: view.id, pairs: pairs? })
     }
 
-    /// These pairs, for the members of `view`; `None` unless there is one for each, none has a
-    /// negative number, and none has `received < delivered`.
+    /// Creates a digest from pairs in view order. Returns `None` unless there is exactly one pair
+    /// per member, or if a pair has a negative sequence number or `received < delivered`.
     #[must_use]
     pub fn from_pairs(view: &View, pairs: Vec<SeqnoPair>) -> Option<Self> {
-        let sound = |p: &SeqnoPair| p.delivered >= 0 && p.received >= p.delivered;
-        let fits = pairs.len() == view.members.len() && pairs.iter().all(sound);
+        let is_valid = |p: &SeqnoPair| p.delivered >= 0 && p.received >= p.delivered;
+        let fits = pairs.len() == view.members.len() && pairs.iter().all(is_valid);
         fits.then_some(Self { view: view.id, pairs })
     }
 
-    /// From the wire, where it came together with `view`; `None` as for
-    /// [`from_pairs`](Self::from_pairs).
+    /// Converts a wire digest that was received together with `view`. Validates it as
+    /// [`from_pairs`](Self::from_pairs) does.
     #[must_use]
     pub fn from_wire(view: &View, digest: &wire::RefDigest) -> Option<Self> {
         Self::from_pairs(view, digest.seqnos.clone())
     }
 
-    /// To the wire. The receiver needs the view.
+    /// Converts to the wire type. The receiver needs the view to interpret it.
     #[must_use]
     pub fn to_wire(&self) -> wire::RefDigest {
         wire::RefDigest { seqnos: self.pairs.clone() }
     }
 
-    /// The id of the view that this refers to.
+    /// Returns the id of the view that the digest refers to.
     #[must_use]
     pub fn view(&self) -> ViewId {
         self.view
     }
 
-    /// The full digest; `None` unless `view` is the one that this refers to.
+    /// Returns the full digest, or `None` if the digest refers to a view other than `view`.
     #[must_use]
     pub fn resolve(&self, view: &View) -> Option<Digest> {
         let fits = view.id == self.view && view.members.len() == self.pairs.len();
@@ -139,7 +139,7 @@ impl ReferenceDigest {
         fits.then(|| Digest { entries: members.zip(self.pairs.iter().copied()).collect() })
     }
 
-    /// The pairs, in the order of the view's members.
+    /// Returns the pairs in view order.
     #[must_use]
     pub fn pairs(&self) -> &[SeqnoPair] {
         &self.pairs
@@ -170,29 +170,30 @@ mod tests {
     }
 
     #[test]
-    fn the_pairs_stand_in_the_order_of_the_view() {
-        let reference = ReferenceDigest::of(&view(7, &[1, 2, 3]), &of_three()).expect("all there");
+    fn reference_pairs_are_in_view_order() {
+        let reference = ReferenceDigest::of(&view(7, &[1, 2, 3]), &of_three())
+            .expect("the digest has all members");
         assert_eq!(reference.pairs(), [pair(10, 11), pair(20, 20), pair(30, 33)]);
     }
 
     #[test]
-    fn a_digest_that_lacks_a_member_has_no_reference() {
+    fn reference_requires_every_member() {
         assert_eq!(ReferenceDigest::of(&view(7, &[1, 2, 3, 4]), &of_three()), None);
     }
 
     #[test]
-    fn it_is_resolved_by_its_own_view_only() {
+    fn reference_resolves_only_with_its_view() {
         let v = view(7, &[1, 2, 3]);
-        let reference = ReferenceDigest::of(&v, &of_three()).expect("all there");
-        let again = reference.resolve(&v).expect("it is the view");
-        assert_eq!(again.get(id(3)), Some(pair(30, 33)));
-        // The same members in a later view, and the same number from another creator.
+        let reference = ReferenceDigest::of(&v, &of_three()).expect("the digest has all members");
+        let resolved = reference.resolve(&v).expect("the view matches");
+        assert_eq!(resolved.get(id(3)), Some(pair(30, 33)));
+        // The same members in a later view, and the same view number from another creator.
         assert_eq!(reference.resolve(&view(8, &[1, 2, 3])), None);
         assert_eq!(reference.resolve(&View::new(7, id(2), [id(1), id(2), id(3)])), None);
     }
 
     #[test]
-    fn pairs_of_another_count_or_that_are_none_make_no_digest() {
+    fn wrong_count_or_invalid_pairs_are_rejected() {
         let v = view(7, &[1, 2]);
         for pairs in [&[pair(1, 1)][..], &[pair(1, 1); 3], &[pair(2, 1); 2], &[pair(-1, 1); 2]] {
             assert_eq!(ReferenceDigest::from_pairs(&v, pairs.to_vec()), None, "{pairs:?}");

@@ -1,6 +1,7 @@
-//! What was heard of others: processes of another cluster or version at the same address, members
-//! that are in no view, bytes that are no packets. Nothing is done about them; an operator may want
-//! to know. Bounded, whatever is sent to us.
+//! A record of foreign traffic: packets of another cluster or version on the same address, messages
+//! of non-members, and undecodable bytes.
+//!
+//! The record is only for operators; no protocol acts on it. Its size is bounded for any input.
 
 use crate::wire::{DecodeError, Version};
 use crate::{Time, Uuid};
@@ -8,74 +9,75 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// How often something was heard, and last by whom.
+/// Statistics for one source of foreign traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ForeignTraffic {
-    /// How often.
+    /// The number of occurrences.
     pub times: u64,
-    /// When last.
+    /// The time of the last occurrence.
     pub last: Time,
-    /// From where last, if known.
+    /// The last known source address.
     pub from: Option<SocketAddr>,
 }
 
-/// See the module documentation.
+/// The foreign traffic that a stack has received, by kind.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ForeignTrafficLog {
-    /// Clusters, by the first [`ForeignTrafficLog::MAX_NAME`] bytes of their names, as they came.
+    /// Other clusters, keyed by the first [`ForeignTrafficLog::MAX_NAME`] bytes of the name as
+    /// received.
     pub clusters: BTreeMap<Bytes, ForeignTraffic>,
-    /// Versions other than ours, whether their packets could be read or not.
+    /// Other wire versions, whether or not their packets could be decoded.
     pub versions: BTreeMap<Version, ForeignTraffic>,
     /// Senders that are not in the view.
     pub outsiders: BTreeMap<Uuid, ForeignTraffic>,
-    /// Members for whom something was to be sent while nobody knew where they are.
-    pub nowhere: BTreeMap<Uuid, ForeignTraffic>,
-    /// Bytes that are no packets of any version, and what was wrong with the last.
+    /// Destinations whose physical address was unknown when a message was to be sent.
+    pub unresolved: BTreeMap<Uuid, ForeignTraffic>,
+    /// Bytes that are not a packet of any version, with the last decode error.
     pub garbage: Option<(DecodeError, ForeignTraffic)>,
-    /// How often something was heard for which there was no room in these lists.
-    pub untold: u64,
+    /// The number of occurrences that were not recorded because a map was full.
+    pub overflow: u64,
 }
 
 impl ForeignTrafficLog {
-    /// So many entries of each kind are kept, the first ones.
+    /// The maximum number of entries of each kind. The earliest entries are kept.
     pub const MAX: usize = 32;
-    /// So many bytes of a name are kept.
+    /// The maximum length of a stored cluster name, in bytes.
     pub const MAX_NAME: usize = 128;
 
-    /// A message of another cluster.
+    /// Records a message of another cluster.
     pub(crate) fn cluster(&mut self, name: &[u8], now: Time, from: Option<SocketAddr>) {
-        // A copy: the name is part of a packet, which is not to be kept.
+        // Store a copy of the name, so that the log does not keep the packet's buffer alive.
         let name = &name[..name.len().min(Self::MAX_NAME)];
         match self.clusters.get_mut(name) {
-            Some(heard) => heard.again(now, from),
+            Some(entry) => entry.record(now, from),
             None => {
                 let name = Bytes::copy_from_slice(name);
-                self.untold += add(&mut self.clusters, name, now, from);
+                self.overflow += add(&mut self.clusters, name, now, from);
             }
         }
     }
 
-    /// A packet of another version.
+    /// Records a packet of another version.
     pub(crate) fn version(&mut self, version: Version, now: Time, from: Option<SocketAddr>) {
-        self.untold += add(&mut self.versions, version, now, from);
+        self.overflow += add(&mut self.versions, version, now, from);
     }
 
-    /// A message of somebody who is not in the view.
-    pub(crate) fn outsider(&mut self, who: Uuid, now: Time) {
-        self.untold += add(&mut self.outsiders, who, now, None);
+    /// Records a message of a non-member.
+    pub(crate) fn outsider(&mut self, member: Uuid, now: Time) {
+        self.overflow += add(&mut self.outsiders, member, now, None);
     }
 
-    /// Something for a member whose address is not known.
-    pub(crate) fn nowhere(&mut self, who: Uuid, now: Time) {
-        self.untold += add(&mut self.nowhere, who, now, None);
+    /// Records a send to a member whose physical address is unknown.
+    pub(crate) fn unresolved(&mut self, member: Uuid, now: Time) {
+        self.overflow += add(&mut self.unresolved, member, now, None);
     }
 
-    /// Bytes that are no packet.
+    /// Records undecodable bytes.
     pub(crate) fn garbage(&mut self, error: DecodeError, now: Time, from: Option<SocketAddr>) {
         match &mut self.garbage {
-            Some((last, heard)) => {
+            Some((last, entry)) => {
                 *last = error;
-                heard.again(now, from);
+                entry.record(now, from);
             }
             None => self.garbage = Some((error, ForeignTraffic { times: 1, last: now, from })),
         }
@@ -83,24 +85,24 @@ impl ForeignTrafficLog {
 }
 
 impl ForeignTraffic {
-    fn again(&mut self, now: Time, from: Option<SocketAddr>) {
+    fn record(&mut self, now: Time, from: Option<SocketAddr>) {
         self.times += 1;
         self.last = now;
         self.from = from.or(self.from);
     }
 }
 
-/// Notes one more of these; 1 if there is no room.
+/// Records one occurrence. Returns 1 if the map is full and lacks the key, otherwise 0.
 fn add<K: Ord>(
     list: &mut BTreeMap<K, ForeignTraffic>,
-    what: K,
+    key: K,
     now: Time,
     from: Option<SocketAddr>,
 ) -> u64 {
-    if let Some(heard) = list.get_mut(&what) {
-        heard.again(now, from);
+    if let Some(entry) = list.get_mut(&key) {
+        entry.record(now, from);
     } else if list.len() < ForeignTrafficLog::MAX {
-        list.insert(what, ForeignTraffic { times: 1, last: now, from });
+        list.insert(key, ForeignTraffic { times: 1, last: now, from });
     } else {
         return 1;
     }
@@ -113,7 +115,7 @@ mod tests {
     use alloc::format;
 
     #[test]
-    fn what_is_heard_is_counted_and_bounded() {
+    fn foreign_traffic_is_counted_and_bounded() {
         let mut s = ForeignTrafficLog::default();
         let from = Some(([127, 0, 0, 1], 7800).into());
         for n in 0..100 {
@@ -125,9 +127,9 @@ mod tests {
             (s.clusters.len(), s.versions.len()),
             (ForeignTrafficLog::MAX, ForeignTrafficLog::MAX)
         );
-        let heard = s.clusters[&b"001"[..]];
-        assert_eq!((heard.times, heard.from), (2, from));
-        assert_eq!(s.untold, 2 * (100 - ForeignTrafficLog::MAX as u64));
+        let entry = s.clusters[&b"001"[..]];
+        assert_eq!((entry.times, entry.from), (2, from));
+        assert_eq!(s.overflow, 2 * (100 - ForeignTrafficLog::MAX as u64));
         s.cluster(&[b'x'; 10_000], Time::ZERO, None);
         assert!(s.clusters.keys().all(|name| name.len() <= ForeignTrafficLog::MAX_NAME));
     }

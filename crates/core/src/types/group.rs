@@ -1,5 +1,7 @@
-//! Facts that every layer may read. Each has exactly one writer; a write is staged while a layer
-//! runs and applied before the next one does, so nobody sees the group change in mid-call.
+//! Group state that every layer can read.
+//!
+//! Each field has a designated writer. A write is staged while a layer runs and applied before the
+//! next layer runs, so the state never changes during a call.
 
 use crate::types::attributes::AttrValue;
 use crate::wire::IpAddress;
@@ -10,53 +12,54 @@ use alloc::sync::Arc;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// What is known of the group.
+/// This member's knowledge of the group.
 #[derive(Debug)]
 pub struct Group {
     /// This member.
     pub local: Uuid,
-    /// Its logical name.
+    /// This member's logical name.
     pub name: Arc<str>,
-    /// Where its transport receives.
+    /// The address on which this member's transport receives.
     pub physical: SocketAddr,
-    /// The cluster; empty before the application connects. Written by the stack.
+    /// The cluster name; empty until the application connects. Written by the stack.
     pub cluster: Bytes,
     /// The installed view. Written by GMS.
     pub view: Option<Arc<View>>,
     /// Names and physical addresses. Written by the transport and discovery.
     pub addresses: AddressBook,
-    /// A call of the own application is waiting on this channel. Written by the entry layer.
+    /// Whether an operation of the local application is pending. Written by the admission layer.
     pub calls_pending: bool,
-    /// What this member says of its view; `None` without PRIMARY in the stack. Written by PRIMARY.
+    /// The primary status of the installed view; `None` without PRIMARY in the stack. Written by
+    /// PRIMARY.
     pub primary: Option<PrimaryClaim>,
-    /// Until when this member may trust the last primary view that it knows of: nobody else goes on
-    /// without it before. It outlasts the view. Written by PRIMARY.
+    /// The end of this member's lease on the last primary view that it knows of. No other member
+    /// continues without it before then. The lease outlasts the view. Written by PRIMARY.
     pub trusted_until: Time,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     ranks: BTreeMap<Uuid, usize>,
 }
 
-/// Whether a view is the primary one of its group, as one of its members knows it.
+/// Whether a view is the primary view of its group, as known to one of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PrimaryStatus {
-    /// The members have not agreed yet, or this one has lost contact with too many of them.
+    /// The members have not agreed yet, or this member has lost contact with too many of them.
     Unknown,
-    /// It is, and there is no other.
+    /// The view is the only primary view.
     Yes,
-    /// It is not.
+    /// The view is not primary.
     No,
 }
 
-/// What a member does that is not in the primary part.
+/// The behaviour of a member outside the primary partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Minority {
-    /// It says so; the application decides.
+    /// Reports the status and leaves the decision to the application.
     #[default]
     Report,
-    /// It says so, and refuses to send. While it does not know, sends wait.
+    /// Reports the status and refuses sends. Sends wait while the status is unknown.
     Refuse,
-    /// It leaves the group. Until it knows of a primary view, it stays and refuses to send.
+    /// Leaves the group. Until it knows of a primary view, the member stays and refuses sends.
     Leave,
 }
 
@@ -80,31 +83,32 @@ impl AttrValue for Minority {
     }
 }
 
-/// What a member says of its view, and how long that holds.
+/// The primary status of a member's view, and its expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrimaryClaim {
-    /// What it says.
+    /// The status, regardless of expiry; see [`PrimaryClaim::at`].
     pub primary_status: PrimaryStatus,
-    /// When [`PrimaryStatus::Yes`] ends, unless contact renews it.
+    /// The time at which [`PrimaryStatus::Yes`] expires, unless contact with other members renews
+    /// it.
     pub until: Time,
-    /// What this member does outside the primary view.
+    /// This member's behaviour outside the primary view.
     pub minority: Minority,
     /// Whether the view is the first of its chain of primary views, so that no earlier state exists.
     pub is_first: bool,
 }
 
 impl PrimaryClaim {
-    /// What it says at this time. To be asked when it matters: a process that was stopped says
-    /// "unknown" from the first moment on.
+    /// Returns the status at `now`. Call this at the point of use, so that a process that was
+    /// paused beyond its lease sees [`PrimaryStatus::Unknown`] as soon as it resumes.
     #[must_use]
     pub fn at(self, now: Time) -> PrimaryStatus {
         match self.primary_status {
             PrimaryStatus::Yes if self.until <= now => PrimaryStatus::Unknown,
-            said => said,
+            status => status,
         }
     }
 
-    /// Whether this member is to leave.
+    /// Returns whether this member must leave the group.
     #[must_use]
     pub fn must_leave(self) -> bool {
         self.minority == Minority::Leave && self.primary_status == PrimaryStatus::No
@@ -130,7 +134,7 @@ impl Group {
         self.primary.is_some_and(|claim| claim.at(now) == PrimaryStatus::Yes)
     }
 
-    /// Before any view.
+    /// Creates the state of a member that has no view yet.
     #[must_use]
     pub fn new(local: Uuid, name: Arc<str>, physical: SocketAddr) -> Self {
         let mut addresses = AddressBook::default();
@@ -150,31 +154,31 @@ impl Group {
         }
     }
 
-    /// Whether `m` is in the installed view.
+    /// Returns whether `m` is in the installed view.
     #[must_use]
     pub fn is_member(&self, m: Uuid) -> bool {
         self.ranks.contains_key(&m)
     }
 
-    /// The position of `m` in the installed view.
+    /// Returns the position of `m` in the installed view.
     #[must_use]
     pub fn rank(&self, m: Uuid) -> Option<usize> {
         self.ranks.get(&m).copied()
     }
 
-    /// The members of the installed view.
+    /// Returns the members of the installed view.
     #[must_use]
     pub fn members(&self) -> &[Uuid] {
         self.view.as_deref().map_or(&[], |v| &v.members)
     }
 
-    /// The coordinator of the installed view.
+    /// Returns the coordinator of the installed view.
     #[must_use]
     pub fn coordinator(&self) -> Option<Uuid> {
         self.members().first().copied()
     }
 
-    /// Whether this member is the coordinator of its installed view.
+    /// Returns whether this member is the coordinator of its installed view.
     #[must_use]
     pub fn is_coordinator(&self) -> bool {
         self.coordinator() == Some(self.local)
@@ -211,29 +215,30 @@ impl Group {
 /// A staged write to the [`Group`].
 #[derive(Clone, Debug)]
 pub enum GroupChange {
-    /// GMS: this view is installed (`None`: we left).
+    /// From GMS: installs a view; `None` after this member has left.
     View(Option<Arc<View>>),
-    /// Transport, discovery, MERGE3: a member's name or place is known.
+    /// From the transport, discovery or MERGE3: records a member's name or physical address.
     Learn {
         /// The member.
         member: Uuid,
-        /// Its name, if it was told.
+        /// Its logical name, if known.
         name: Option<Arc<str>>,
-        /// Its place, if it was told.
+        /// Its physical address, if known.
         physical: Option<SocketAddr>,
     },
-    /// Entry layer.
+    /// From the admission layer: sets [`Group::calls_pending`].
     CallsPending(bool),
-    /// PRIMARY.
+    /// From PRIMARY: sets [`Group::primary`].
     Primary(PrimaryClaim),
 }
 
-/// Names and physical addresses of members, and of up to [`AddressBook::STRANGERS`] others.
+/// The logical names and physical addresses of all members, and of up to
+/// [`AddressBook::MAX_NON_MEMBERS`] non-members.
 #[derive(Debug, Default)]
 pub struct AddressBook {
     entries: BTreeMap<Uuid, Entry>,
-    /// How many of them are no members.
-    strangers: usize,
+    /// The number of entries of non-members.
+    non_members: usize,
     clock: u64,
 }
 
@@ -246,29 +251,30 @@ struct Entry {
 }
 
 impl AddressBook {
-    /// How many who are no members are remembered; beyond it the longest unheard-of goes. Of many that
-    /// join at once each hears of all others before the view comes: were there more of them than this, they
-    /// would have to ask each other again.
-    pub const STRANGERS: usize = 4096;
+    /// The maximum number of non-members. Beyond it, the least recently updated entry is evicted.
+    ///
+    /// Members that join at the same time all learn of each other before the view arrives. If there
+    /// are more of them than this, they have to look up each other's addresses again.
+    pub const MAX_NON_MEMBERS: usize = 4096;
 
-    /// Where `m` is.
+    /// Returns the physical address of `m`.
     #[must_use]
     pub fn physical(&self, m: Uuid) -> Option<SocketAddr> {
         self.entries.get(&m)?.physical
     }
 
-    /// The logical name of `m`.
+    /// Returns the logical name of `m`.
     #[must_use]
     pub fn name(&self, m: Uuid) -> Option<&Arc<str>> {
         self.entries.get(&m)?.name.as_ref()
     }
 
-    /// Everybody whose place is known.
+    /// Returns all entries that have a physical address.
     pub fn known(&self) -> impl Iterator<Item = (Uuid, SocketAddr)> + '_ {
         self.entries.iter().filter_map(|(m, e)| Some((*m, e.physical?)))
     }
 
-    /// Who is at `at`.
+    /// Returns the member with the physical address `at`.
     #[must_use]
     pub fn at(&self, at: IpAddress) -> Option<Uuid> {
         let at = at.socket_addr()?;
@@ -286,7 +292,7 @@ impl AddressBook {
         if physical.is_some() {
             e.physical = physical;
         }
-        self.strangers += self.entries.len() - before;
+        self.non_members += self.entries.len() - before;
         self.evict();
     }
 
@@ -294,17 +300,17 @@ impl AddressBook {
         for (m, e) in &mut self.entries {
             e.member = *m == local || members.contains_key(m);
         }
-        self.strangers = self.entries.values().filter(|e| !e.member).count();
+        self.non_members = self.entries.values().filter(|e| !e.member).count();
         self.evict();
     }
 
     fn evict(&mut self) {
-        while self.strangers > Self::STRANGERS {
+        while self.non_members > Self::MAX_NON_MEMBERS {
             let oldest =
                 self.entries.iter().filter(|(_, e)| !e.member).min_by_key(|(_, e)| e.touched);
             let Some(m) = oldest.map(|(m, _)| *m) else { return };
             self.entries.remove(&m);
-            self.strangers -= 1;
+            self.non_members -= 1;
         }
     }
 }
@@ -314,14 +320,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_unheard_of_stranger_is_forgotten_and_no_member() {
+    fn address_book_evicts_only_the_oldest_non_member() {
         let id = |n: usize| Uuid::new(1, n as u64);
         let at = Some(SocketAddr::from(([10, 0, 0, 1], 7800)));
         let known = |b: &AddressBook, n| b.physical(id(n)).is_some();
         let mut book = AddressBook::default();
-        (0..AddressBook::STRANGERS).for_each(|n| book.learn(id(n), None, at));
+        (0..AddressBook::MAX_NON_MEMBERS).for_each(|n| book.learn(id(n), None, at));
         book.retain_for(&BTreeMap::from([(id(0), 0), (id(1), 1)]), id(0));
-        let next = AddressBook::STRANGERS;
+        let next = AddressBook::MAX_NON_MEMBERS;
         for n in next..next + 2 {
             book.learn(id(n), None, at);
             book.learn(id(n), None, at);
@@ -329,7 +335,7 @@ mod tests {
         assert!((0..next + 2).all(|n| known(&book, n)), "two of them are members");
         book.learn(id(next + 2), None, at);
         assert!(known(&book, 0) && known(&book, 1) && !known(&book, 2) && known(&book, 3));
-        // Who is no member any more is a stranger like others.
+        // A former member can be evicted like any other non-member.
         book.retain_for(&BTreeMap::from([(id(0), 0)]), id(0));
         assert!(known(&book, 0) && !known(&book, 1) && known(&book, 3));
     }

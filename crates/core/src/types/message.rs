@@ -1,4 +1,4 @@
-//! A message inside a stack: what travels, plus who waits for it.
+//! Messages inside a stack: the wire message plus local bookkeeping.
 
 use crate::types::send::SyncRequest;
 use crate::types::token::{Receipt, SendToken};
@@ -8,38 +8,43 @@ use crate::{Uuid, wire};
 use alloc::boxed::Box;
 use core::ops::{Deref, DerefMut};
 
-/// A [`wire::Message`] with its token and synchronous request (down) and receipt (up). A clone owes
-/// nobody: it carries none of them.
+/// A [`wire::Message`] with its token and synchronous request (going down) or its receipt (going
+/// up).
+///
+/// A clone has no token, request, receipt or total-order position.
 #[derive(Debug, Default)]
 pub struct Message {
-    /// What travels.
+    /// The part that is sent over the network.
     pub wire: wire::Message,
-    /// Down: who waits for it.
+    /// Going down: the token to resolve when the message is admitted or refused.
     pub token: Option<SendToken>,
-    /// Up: what its consumption returns.
+    /// Going up: the credit and acknowledgement that are due when the message is consumed.
     pub receipt: Receipt,
-    /// Down, from the entry layer to RSVP: somebody waits for acknowledgements.
+    /// Going down, from the admission layer to RSVP: the request for acknowledgements.
     pub sync: Option<Box<SyncRequest>>,
     /// Down: the position among the application's sends, see [`crate::stack::queued`]. Fragments and
     /// clones share it; 0 for messages of protocols.
     pub serial: u64,
-    /// Up: where it stands in total order.
+    /// Going up: the position in total order.
     pub ordered: Option<Box<Ordered>>,
 }
 
-/// The two numbers of a message in total order.
+/// The two sequence numbers of a totally ordered message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ordered {
     /// The sequencer.
     pub by: Uuid,
-    /// The number of its multicast in which the message came.
+    /// The sequence number of the sequencer's multicast that carried the message.
     pub number: i64,
-    /// The sender's own number, which stays the same if the message is ordered once more.
+    /// The original sender's sequence number, which does not change if the message is ordered
+    /// again.
     pub own: i64,
 }
 
 impl Message {
-    /// Whose multicast this is, of those that `src` has sent, and under which number; `None` if it has none.
+    /// Returns the member that numbered this multicast from `src`, and its sequence number. For an
+    /// ordered message that member is the sequencer. Returns `None` if the message has no multicast
+    /// sequence number.
     #[must_use]
     pub fn numbered(&self, src: Uuid) -> Option<(Uuid, i64)> {
         match &self.ordered {
@@ -74,11 +79,11 @@ impl DerefMut for Message {
     }
 }
 
-/// The protocols that number multicasts.
+/// The protocols that assign sequence numbers to multicasts.
 pub(crate) const NUMBERING: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
 
-/// The number that its sender gave a multicast; of one that was put together from fragments, that of
-/// the fragment which completed it. None if it was sent without.
+/// Returns the sequence number of a multicast, or `None` if it was sent without one. A reassembled
+/// message has the sequence number of the fragment that completed it.
 #[must_use]
 pub fn multicast_number(m: &wire::Message) -> Option<i64> {
     NUMBERING.iter().find_map(|id| match m.headers.get(*id)? {
@@ -87,7 +92,7 @@ pub fn multicast_number(m: &wire::Message) -> Option<i64> {
     })
 }
 
-/// Whether it is the request of a call.
+/// Returns whether the message is an RPC request.
 pub(crate) fn is_rpc_request(m: &Message) -> bool {
     matches!(
         m.headers.get(ProtId::REQUEST_CORRELATOR),

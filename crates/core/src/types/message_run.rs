@@ -1,7 +1,10 @@
-//! Rows: regular multicasts of bytes by one sender that differ in payload and number alone, and whose
-//! numbers follow each other. A busy sender sends nothing else, so rows pass the layers as one thing,
-//! without a [`Message`] for each. A layer that cannot do that says so ([`RunFlow::Split`]), and gets the
-//! same messages one by one: rows are a shorter way to say it, never something else.
+//! Message runs: regular multicasts of one sender that have byte payloads and consecutive sequence
+//! numbers, and differ in nothing else.
+//!
+//! Most traffic of a busy sender has this form, so a run passes through the layers as a unit,
+//! without a [`Message`] per payload. A layer that cannot process a run returns [`RunFlow::Split`]
+//! and receives the messages individually. A run is only a compact representation: it never behaves
+//! differently from its messages.
 
 use super::message_batch::plain_payload;
 use crate::types::batch::Marks;
@@ -13,67 +16,69 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Multicasts in a row. None of the payloads is empty.
+/// Consecutive multicasts that are processed as a unit. No payload is empty.
 #[derive(Clone, Debug)]
 pub struct MessageRun {
     /// The sender.
     pub src: Uuid,
-    /// Whose header carries the numbers, and the number of the first message. On the way down there is
-    /// none above the layer that numbers.
+    /// The protocol whose header carries the sequence numbers, and the sequence number of the first
+    /// message. Going down, it is `None` above the layer that assigns them.
     pub numbers: Option<(ProtId, i64)>,
-    /// What the messages carry.
+    /// The payloads, one per message.
     pub payloads: Vec<Bytes>,
-    /// Up: in which account the messages were counted.
+    /// Going up: the account in which the messages were counted.
     pub account: Account,
-    /// What total order has to do with it.
+    /// The run's position in total order.
     pub order: Order,
-    /// Down: the [`Message::serial`] of all its messages.
+    /// Going down: the [`Message::serial`] of all messages of the run.
     pub serial: u64,
 }
 
-/// Where a row stands in total order.
+/// The position of a run in total order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// It is not ordered, or not yet.
+    /// The run is unordered, or not ordered yet.
     None,
-    /// Below SEQUENCER: the sender orders, and every payload is a [`wire::Wrapped`] multicast.
+    /// Below SEQUENCER: the sender is the sequencer, and every payload is a [`wire::Wrapped`]
+    /// multicast.
     Wrapped,
-    /// Above it.
+    /// Above SEQUENCER: the messages are ordered and unwrapped.
     By {
-        /// The messages came in multicasts of this member, and the numbers are of those.
+        /// The member whose multicasts carried the messages. [`MessageRun::numbers`] refers to
+        /// those multicasts.
         sequencer: Uuid,
-        /// The sender's own number of the first message.
+        /// The original sender's sequence number of the first message.
         own: i64,
     },
 }
 
-/// What the receipts of a row have in common.
+/// The fields that all receipts of a run share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// The account.
+    /// The pool of the account.
     pub pool: Pool,
-    /// Which incarnation of it.
+    /// The incarnation of the account.
     pub epoch: u32,
-    /// What a message costs at least.
+    /// The minimum cost of a message, in bytes.
     pub floor: u64,
     /// Bytes that were counted with each payload and are no longer part of it.
     pub wrapping: u32,
-    /// Where RSVP counts the messages; 0: nowhere.
+    /// The id of the RSVP counter that tracks the messages; 0 if there is none.
     pub place: u32,
 }
 
-/// What a layer does with a row.
+/// The result of offering a run to a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum RunFlow {
-    /// It has done its part for all of it: the row travels on.
+    /// The layer has processed the whole run, which travels on.
     Pass,
-    /// It has done nothing yet, and wants the messages.
+    /// The layer has done nothing, and needs the messages individually.
     Split,
 }
 
 impl Account {
-    /// The receipt of a message with this payload.
+    /// Returns the receipt of a message with this payload.
     #[must_use]
     #[inline]
     pub fn receipt(&self, payload: &Bytes) -> Receipt {
@@ -92,7 +97,7 @@ impl Account {
 }
 
 impl MessageRun {
-    /// A row to be sent.
+    /// Creates an outgoing run.
     #[must_use]
     pub fn sent(src: Uuid, payloads: Vec<Bytes>) -> Self {
         Self {
@@ -105,13 +110,13 @@ impl MessageRun {
         }
     }
 
-    /// The row of a packet.
+    /// Creates a run from a received packet.
     pub(crate) fn of_packet(start: &wire::RunStart, payloads: Vec<Bytes>) -> Self {
         let order = if start.wrapped { Order::Wrapped } else { Order::None };
         Self { numbers: Some((start.prot, start.first)), order, ..Self::sent(start.src, payloads) }
     }
 
-    /// Whose multicasts its numbers count.
+    /// Returns the member that assigned the sequence numbers.
     #[must_use]
     pub fn numbered_by(&self) -> Uuid {
         match self.order {
@@ -120,45 +125,46 @@ impl MessageRun {
         }
     }
 
-    /// How many messages.
+    /// Returns the number of messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.payloads.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the run has no messages.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.payloads.is_empty()
     }
 
-    /// The numbers of the first and of the last message, of this protocol.
+    /// Returns the numbering protocol, and the sequence numbers of the first and last message.
     #[must_use]
     pub fn span(&self) -> Option<(ProtId, i64, i64)> {
         let (id, first) = self.numbers?;
         Some((id, first, first.wrapping_add(self.payloads.len() as i64 - 1)))
     }
 
-    /// In total order, the sender's own numbers of the first and of the last message.
+    /// Returns the original sender's sequence numbers of the first and last message, if the run is
+    /// ordered.
     #[must_use]
     pub fn own_span(&self) -> Option<(i64, i64)> {
         let Order::By { own, .. } = self.order else { return None };
         Some((own, own.wrapping_add(self.payloads.len() as i64 - 1)))
     }
 
-    /// What all of it counts, if a message counts at least `floor` bytes.
+    /// Returns the total cost in bytes, where each message costs at least `floor`.
     #[must_use]
     pub fn cost(&self, floor: u64) -> u64 {
         self.payloads.iter().map(|p| (p.len() as u64).max(floor)).sum()
     }
 
-    /// The length of the longest payload.
+    /// Returns the length of the longest payload.
     #[must_use]
     pub fn longest(&self) -> usize {
         self.payloads.iter().map(Bytes::len).max().unwrap_or(0)
     }
 
-    /// Which layers have headers here.
+    /// Returns the protocols that have a header in the messages.
     #[must_use]
     pub fn marks(&self) -> Marks {
         let mut marks = self.numbers.map(|(id, _)| Marks::of(id)).unwrap_or_default();
@@ -168,7 +174,7 @@ impl MessageRun {
         marks
     }
 
-    /// What its consumption returns.
+    /// Returns the report to submit once all messages are consumed, or `None` if the run is empty.
     #[must_use]
     pub fn consumed(&self) -> Option<Consumed> {
         let mut sum = Consumed::one(self.src, self.account.receipt(self.payloads.first()?));
@@ -178,7 +184,7 @@ impl MessageRun {
         Some(sum)
     }
 
-    /// The messages as they go down, without source.
+    /// Expands the run into outgoing messages, which have no source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
         let MessageRun { numbers, payloads, account, order, serial, .. } = self;
         payloads.into_iter().enumerate().map(move |(i, payload)| {
@@ -201,7 +207,7 @@ impl MessageRun {
         })
     }
 
-    /// The messages as they go up.
+    /// Expands the run into a batch of received messages.
     #[must_use]
     pub fn into_batch(self) -> Batch {
         let mut batch = Batch::new(self.src, true, false);
@@ -215,15 +221,15 @@ impl MessageRun {
     }
 }
 
-/// Takes what a message carries, if a row can hold it: nobody waits for it, and there is nothing about it
-/// but a payload to everybody.
+/// Takes the payload of a send that can be part of a run: a plain multicast without an operation, a
+/// deadline or other options.
 pub(crate) fn take_plain(send: &mut send::SendRequest) -> Option<Bytes> {
     let awaited = send.op.is_some() || send.sync.is_some() || send.deadline.is_some();
     let payload = plain_payload(&mut send.message).filter(|_| !awaited && !send.try_only)?;
     Some(core::mem::take(payload))
 }
 
-/// The message that a payload in a row stands for, without source and number.
+/// Builds the message for a payload of a run, without source and sequence number.
 pub(crate) fn message_of(payload: Bytes, wrapped: bool) -> wire::Message {
     let mut headers = wire::Headers::default();
     if wrapped && let Some(inner) = wire::Wrapped::read(&payload) {
@@ -232,7 +238,7 @@ pub(crate) fn message_of(payload: Bytes, wrapped: bool) -> wire::Message {
     wire::Message { headers, ..wire::Message::multicast(Body::bytes(payload)) }
 }
 
-/// The send that a payload in a row stands for.
+/// Builds the send request for a payload of a run.
 pub(crate) fn send_of(payload: Bytes) -> send::SendRequest {
     let message = wire::Message::multicast(Body::bytes(payload));
     send::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }

@@ -4,18 +4,19 @@ use crate::{OpId, ServiceId, SyncLevel, Time, Uuid, wire};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// A message to send, and how.
+/// A message to send, with its send options.
 #[derive(Debug)]
 pub struct SendRequest {
-    /// The call to answer with [`AppEvent::Resolved`]; `None`: nobody waits.
+    /// The operation to complete with [`AppEvent::Resolved`](crate::AppEvent::Resolved); `None` if
+    /// no result is wanted.
     pub op: Option<OpId>,
-    /// The message. Headers and source are set by the stack.
+    /// The message. The stack sets its headers and source.
     pub message: wire::Message,
-    /// Refuse instead of waiting: answer [`SendRefusal::WouldBlock`].
+    /// Whether to fail with [`SendRefusal::WouldBlock`] instead of waiting.
     pub try_only: bool,
-    /// Withdraw the message if it is not admitted by then.
+    /// The time at which the message is withdrawn if it has not been admitted.
     pub deadline: Option<Time>,
-    /// Wait for acknowledgements.
+    /// The acknowledgements to wait for, if this is a synchronous send.
     pub sync: Option<AckOptions>,
 }
 
@@ -26,29 +27,29 @@ impl From<wire::Message> for SendRequest {
     }
 }
 
-/// A synchronous send.
+/// The options of a synchronous send.
 #[derive(Clone, Debug)]
 pub struct AckOptions {
-    /// What counts as received.
+    /// The point at which a receiver acknowledges.
     pub level: SyncLevel,
-    /// How long to wait from the call on; `None`: for ever.
+    /// The timeout, measured from submission; `None` waits indefinitely.
     pub timeout: Option<Duration>,
-    /// Whom to wait for; `None`: everybody the message goes to.
+    /// The members to wait for; `None` selects all recipients of the message.
     pub to: Option<Vec<Uuid>>,
 }
 
-/// A synchronous send on its way to RSVP.
+/// A synchronous send, as the admission layer passes it to RSVP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncRequest {
-    /// What counts as received.
+    /// The point at which a receiver acknowledges.
     pub level: SyncLevel,
-    /// When the wait ends; `None`: never.
+    /// The deadline; `None` waits indefinitely.
     pub until: Option<Time>,
-    /// Whom to wait for; `None`: everybody the message goes to.
+    /// The members to wait for; `None` selects all recipients of the message.
     pub to: Option<Vec<Uuid>>,
 }
 
-/// Why a message was not sent. None of these uses up a sequence number.
+/// The reason why a message was not sent. A refused message does not use a sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SendRefusal {
@@ -58,34 +59,34 @@ pub enum SendRefusal {
     NotMember(Uuid),
     /// The message is larger than this stack can carry.
     TooLarge {
-        /// Its payload.
+        /// The payload size in bytes.
         size: u64,
-        /// The limit.
+        /// The maximum payload size in bytes.
         limit: u64,
     },
-    /// It would have to wait, and was not to.
+    /// The message would have to wait, and [`SendRequest::try_only`] is set.
     WouldBlock {
-        /// Who limits it.
+        /// The members that block the send.
         by: Vec<Uuid>,
     },
-    /// The deadline came before it was admitted.
+    /// The deadline passed before the message was admitted.
     NotSent {
-        /// Who limited it.
+        /// The members that blocked the send.
         by: Vec<Uuid>,
     },
     /// A layer dropped the message.
     Dropped,
-    /// The call was given up before it was admitted.
+    /// The operation was cancelled before the message was admitted.
     Withdrawn,
-    /// So many calls of this member are unanswered.
+    /// This member has too many pending RPCs.
     TooManyCalls {
-        /// The limit.
+        /// The maximum number of pending RPCs.
         limit: u64,
     },
-    /// Acknowledgements were asked for, and no layer of this stack collects them.
+    /// Acknowledgements were requested, but no layer of this stack collects them.
     NoRsvp,
     /// No layer of this stack provides the service.
     NoService(ServiceId),
-    /// This member's view is not the primary one, and PRIMARY is configured to refuse.
+    /// This member's view is not primary, and PRIMARY is configured to refuse sends.
     NotPrimary,
 }

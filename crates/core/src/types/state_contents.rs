@@ -1,17 +1,19 @@
-//! Which multicasts an application state contains (decision 063).
+//! Tracks which multicasts an application state contains (decision 063).
 //!
-//! A digest only says how far a member's receive windows have advanced. A window also advances over
-//! messages that the application never gets: those sent before a join or during a partition, and
-//! the member's own messages without loopback. [`Contents`] records what did reach the application.
+//! A digest only records how far a member's receive windows have advanced. A window also advances
+//! over messages that the application never receives: those sent before a join or during a
+//! partition, and the member's own messages without loopback. [`Contents`] records the messages
+//! that did reach the application.
 
 use crate::wire::SeqnoPair;
 use crate::{Digest, Uuid, View, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Senders that are remembered after they have left.
+/// The maximum number of senders that are remembered after they have left.
 const MAX_FORMER: usize = 64;
-/// Gaps beyond the first of each sender. The contents travel in a header, which must fit a packet.
+/// The maximum number of gaps, not counting the first of each sender. The contents travel in a
+/// header, which must fit in a packet.
 const MAX_EXTRA_GAPS: usize = 32;
 
 /// The multicasts that a state contains, by sender and sequence number.
@@ -56,13 +58,14 @@ impl Gap {
 }
 
 impl Contents {
-    /// A state that contains every multicast of each sender up to the given sequence number.
+    /// Creates the contents of a state that has every multicast of each sender up to the given
+    /// sequence number.
     pub fn up_to(highest: impl IntoIterator<Item = (Uuid, i64)>) -> Self {
         let stream = |highest| Stream { highest, ..Stream::default() };
         Self { streams: highest.into_iter().map(|(m, n)| (m, stream(n))).collect() }
     }
 
-    /// How the multicast `seqno` of `sender` relates to the state.
+    /// Returns how the multicast `seqno` of `sender` relates to the state.
     #[must_use]
     pub fn inclusion(&self, sender: Uuid, seqno: i64) -> Inclusion {
         if seqno > self.highest(sender) {
@@ -120,7 +123,7 @@ impl Contents {
         self.streams.get(&sender).map_or(0, |s| s.highest)
     }
 
-    /// The highest sequence number of each sender of which the state contains anything.
+    /// Returns the highest sequence number of each sender that has a message in the state.
     pub(crate) fn senders(&self) -> impl Iterator<Item = (Uuid, i64)> {
         self.streams.iter().map(|(m, s)| (*m, s.highest)).filter(|(_, n)| *n > 0)
     }
@@ -129,8 +132,8 @@ impl Contents {
         self.streams.get(&sender).is_some_and(|s| s.gaps.iter().any(|g| g.contains(seqno)))
     }
 
-    /// Replaces the contents with those of a fetched state. Whatever this member has already
-    /// received or skipped beyond that state will not come again, and becomes a gap.
+    /// Replaces the contents with those of a fetched state. Messages that this member has already
+    /// received or skipped beyond that state will not be delivered again, so they become gaps.
     pub(crate) fn replace(&mut self, state: Contents) {
         for (m, old) in core::mem::replace(self, state).streams {
             let highest = self.highest(m);
@@ -141,8 +144,8 @@ impl Contents {
         }
     }
 
-    /// A copy that claims nothing beyond `digest` for `members`. The gaps of former members are final
-    /// and recorded, so their out-of-band messages beyond the digest stay listed.
+    /// Returns a copy that claims nothing beyond `digest` for `members`. The gaps of former members
+    /// are final and recorded, so their out-of-band messages beyond the digest stay listed.
     pub(crate) fn capped(&self, digest: &Digest, members: &[Uuid]) -> Self {
         let mut capped = self.clone();
         for (m, pair) in digest.iter().filter(|(m, _)| members.contains(m)) {
@@ -153,7 +156,7 @@ impl Contents {
         capped
     }
 
-    /// Forgets the senders that left first, if too many have left.
+    /// Applies a new view. If too many senders have left, forgets those that left first.
     pub(crate) fn enter(&mut self, view: &View) {
         let mut former = Vec::new();
         for (m, stream) in &mut self.streams {
@@ -166,7 +169,7 @@ impl Contents {
         }
     }
 
-    /// See docs/reference/wire-extensions.md.
+    /// Encodes the contents as specified in docs/reference/wire-extensions.md.
     pub(crate) fn to_wire(&self) -> wire::Digest {
         let entry = |m: Uuid, delivered, received| (m.into(), SeqnoPair { delivered, received });
         let highest = self.senders().map(|(m, n)| entry(m, n, n));
@@ -202,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_message_is_missing_only_below_a_delivered_one() {
+    fn skipped_message_is_missing_only_below_a_delivered_one() {
         let mut contents = Contents::up_to([(A, 2)]);
         contents.skip(A, 2, 4);
         assert_eq!(inclusions(&contents, [2, 3, 4]), [Included, Later, Later]);
@@ -222,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetched_state_fills_own_gaps_and_loses_what_only_this_member_had() {
+    fn fetched_state_fills_gaps_and_drops_local_extras() {
         let mut contents = Contents::up_to([(A, 6)]);
         contents.skip(A, 0, 3);
         contents.replace(Contents::up_to([(A, 5)]));

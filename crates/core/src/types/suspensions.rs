@@ -1,41 +1,45 @@
-//! Why nothing may become stable just now, and until when.
+//! Suspensions of the stability protocol, during which no message becomes stable.
 
 use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
 
-/// What a member must still be able to ask for before its sender may drop it.
+/// A reason to suspend stability: a member may still need messages that their senders would
+/// otherwise purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Suspension {
-    /// A view has been announced, and not everybody has acknowledged it.
+    /// A view was announced, and not all members have acknowledged it.
     View,
-    /// A merge has asked for digests, and its view is not installed yet.
+    /// A merge has requested digests, and its view is not installed yet.
     Merge,
-    /// This member gets a state, and will go on from its digest.
+    /// The given member is fetching a state, and will continue from that state's digest.
     State(Uuid),
 }
 
-/// The suspensions that last. Each is ended on its own: a view that everybody has acknowledged says
-/// nothing about a merge whose digests are on their way.
+/// The active suspensions and their deadlines.
+///
+/// Each one ends independently. For example, a fully acknowledged view must not end the suspension
+/// of a merge whose digests are still in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Suspensions(BTreeMap<Suspension, Time>);
 
 impl Suspensions {
-    /// Begins one, or moves its end; nobody has to end it.
-    pub(crate) fn begin(&mut self, why: Suspension, until: Time) {
-        self.0.insert(why, until);
+    /// Begins a suspension, or moves its deadline. It expires at `until` unless it is ended
+    /// earlier.
+    pub(crate) fn begin(&mut self, reason: Suspension, until: Time) {
+        self.0.insert(reason, until);
     }
 
-    /// Whether it was the last one.
-    pub(crate) fn end(&mut self, why: Suspension, now: Time) -> bool {
-        self.0.remove(&why).is_some() && !self.hold(now)
+    /// Ends a suspension. Returns whether it was the last active one.
+    pub(crate) fn end(&mut self, reason: Suspension, now: Time) -> bool {
+        self.0.remove(&reason).is_some() && !self.hold(now)
     }
 
-    /// Whether there is one now.
+    /// Returns whether any suspension is active at `now`.
     pub(crate) fn hold(&self, now: Time) -> bool {
         self.0.values().any(|until| now < *until)
     }
 
-    /// Forgets those whose time is over; whether that ended the last one.
+    /// Removes the expired suspensions. Returns whether that removed the last one.
     pub(crate) fn expire(&mut self, now: Time) -> bool {
         let before = self.0.len();
         self.0.retain(|_, until| now < *until);

@@ -1,48 +1,48 @@
-//! An accusation: who is taken for dead, by whom, on what evidence.
+//! Suspicions raised by failure detection, and the evidence for them.
 
 use crate::Uuid;
 use core::fmt;
 use core::time::Duration;
 
-/// A member that is taken for dead.
+/// A suspicion that a member has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspicion {
-    /// Who.
+    /// The suspect.
     pub member: Uuid,
-    /// Who says so first, as far as is known here.
+    /// The member that first raised the suspicion, as far as this member knows.
     pub by: Uuid,
-    /// Why.
+    /// The evidence.
     pub why: Evidence,
 }
 
-/// On what evidence a member is accused.
+/// The evidence on which a member is suspected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Evidence {
-    /// Nothing was heard of it for so long, which is more than the timeout of FD_ALL3.
+    /// Nothing was received from the member for this long, which exceeds the timeout of FD_ALL3.
     Silence(Duration),
-    /// The connection on which FD_SOCK2 watches it broke.
+    /// The connection on which FD_SOCK2 monitors the member broke.
     ConnectionClosed,
-    /// Nobody, or somebody else, listens where its FD_SOCK2 should.
-    NobodyListens,
-    /// Messages wait for it, and it gives no credit.
+    /// No process, or a different one, listens on the member's FD_SOCK2 port.
+    NotListening,
+    /// Messages are waiting for the member, and it grants no credit.
     NoCredit,
-    /// The accuser says so in a message, which has no room for a reason: its FD_SOCK2 has lost the
-    /// member, or its flow control has.
-    Hearsay,
-    /// It holds up a synchronous change of the view.
-    HoldsUpView,
+    /// Another member reported the suspicion, based on its FD_SOCK2 or its flow control. The
+    /// message format has no field for the evidence.
+    ReportedByPeer,
+    /// The member blocks a synchronous view change.
+    BlocksView,
 }
 
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Evidence::Silence(time) => write!(f, "no heartbeat for {:.1} s", time.as_secs_f64()),
-            Evidence::ConnectionClosed => f.write_str("its connection broke"),
-            Evidence::NobodyListens => f.write_str("nobody listens where it should"),
-            Evidence::NoCredit => f.write_str("it gives no credit"),
-            Evidence::Hearsay => f.write_str("it is said to be gone"),
-            Evidence::HoldsUpView => f.write_str("it holds up a synchronous change of the view"),
+            Evidence::ConnectionClosed => f.write_str("its monitor connection broke"),
+            Evidence::NotListening => f.write_str("it is not listening on its monitor port"),
+            Evidence::NoCredit => f.write_str("it grants no credit"),
+            Evidence::ReportedByPeer => f.write_str("reported by another member"),
+            Evidence::BlocksView => f.write_str("it blocks a synchronous view change"),
         }
     }
 }

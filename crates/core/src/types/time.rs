@@ -1,5 +1,5 @@
-//! Time as a number that only grows. Where it starts is the driver's choice; the simulator starts
-//! at zero. Wall-clock time does not exist in this crate.
+//! Monotonic time. The driver chooses the origin; the simulator starts at zero. This crate never
+//! uses wall-clock time.
 
 use core::fmt;
 use core::ops::{Add, AddAssign, Sub};
@@ -13,7 +13,7 @@ impl Time {
     /// The origin.
     pub const ZERO: Time = Time(0);
 
-    /// How long ago `earlier` was; zero if it is in the future.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     #[must_use]
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

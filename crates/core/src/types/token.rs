@@ -1,22 +1,23 @@
-//! Who waits for a message to leave (tokens, on the way down) and who counts that it was taken
-//! (receipts, on the way up).
+//! Send tokens, which track the admission of outgoing messages, and receipts, which track the
+//! consumption of incoming ones.
 
 use crate::{SendRefusal, Uuid};
 use alloc::vec::Vec;
 
-/// Why the message of a call is taken back.
+/// The reason why the message of an operation is withdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withdrawal {
-    /// Its time is over.
+    /// The deadline has passed.
     Expired,
-    /// The caller gave it up.
+    /// The caller cancelled the operation.
     Cancelled,
-    /// The application has closed.
+    /// The application closed the channel.
     Closed,
 }
 
 impl Withdrawal {
-    /// How the call ends; `by` says who has held its message up.
+    /// Returns the refusal that completes the operation. `by` lists the members that blocked its
+    /// message.
     pub(crate) fn refusal(self, by: impl FnOnce() -> Vec<Uuid>) -> SendRefusal {
         match self {
             Withdrawal::Expired => SendRefusal::NotSent { by: by() },
@@ -26,7 +27,7 @@ impl Withdrawal {
     }
 }
 
-/// A call of the application, numbered by the driver.
+/// Identifies an operation of the application. The driver assigns the ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
 
@@ -34,12 +35,13 @@ pub struct OpId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServiceId(pub &'static str);
 
-/// The promise that somebody will be told when a message was admitted or refused. It rides in the
-/// message; whoever keeps the message keeps it, whoever lets go of the message resolves it through
-/// [`crate::Cx::resolve`]. Copies of a message carry none. The stack counts tokens made and
-/// resolved: at rest the two are equal.
+/// The obligation to notify an owner when a message is admitted or refused.
+///
+/// The token travels in the message. A layer that queues the message keeps the token, and a layer
+/// that sends or drops it must call [`crate::Cx::resolve`]. Clones of a message have no token. The
+/// stack counts created and resolved tokens; the counts are equal when it is idle.
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a token that is dropped leaves its owner waiting for ever"]
+#[must_use = "the owner of a dropped token is never notified"]
 pub struct SendToken {
     pub(crate) owner: Owner,
     pub(crate) key: u64,
@@ -47,21 +49,22 @@ pub struct SendToken {
 }
 
 impl SendToken {
-    /// The application's call behind this token: its own, or one that a layer rides in place of it.
+    /// Returns the application's operation behind this token. A layer's token that replaces a token
+    /// of the application has the same operation.
     #[must_use]
     pub fn op(&self) -> Option<OpId> {
         self.op
     }
 }
 
-/// Who is told.
+/// The party that is notified when a token is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     App,
     Layer(u8),
 }
 
-/// Which flow-control account a received message was counted in.
+/// The kind of flow-control account in which a received message was counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pool {
     /// Not counted.
@@ -71,51 +74,55 @@ pub enum Pool {
     Multicast,
     /// Unicast flow control (UFC).
     Unicast,
-    /// That of the member that has ordered it; SEQUENCER knows whose.
+    /// The account of the member that ordered the message. SEQUENCER knows which member that is.
     Ordered,
 }
 
-/// When a synchronous send counts as received by a member.
+/// The point at which a member acknowledges a synchronous send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SyncLevel {
-    /// The message is in the member's window, perhaps behind others that are missing.
+    /// The message is in the member's receive window. Earlier messages may still be missing.
     OnReceive,
-    /// It and everything that its sender sent before it (to all, or to this member) is there, also
-    /// if it is out of band.
+    /// The member has received the message and all earlier multicasts and unicasts that the sender
+    /// addressed to it. This also applies to out-of-band messages.
     OnContiguous,
-    /// The application has consumed it, and everything that its sender sent before it.
+    /// The application has consumed the message and all earlier messages of its sender.
     #[default]
     OnDeliver,
 }
 
-/// A synchronous send that the consumption of a message must acknowledge.
+/// Identifies a synchronous send to acknowledge when a message is consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RsvpTag {
-    /// The id as it travelled.
+    /// The id in the RSVP header.
     pub id: i16,
 }
 
-/// What is owed when a received message is consumed. Attached by flow control and RSVP on the way
-/// up, summed into a [`Consumed`] by whoever takes the message out.
+/// The credit and acknowledgement that are due when a received message is consumed.
+///
+/// Flow control and RSVP fill it in on the way up. The consumer of the message sums receipts into a
+/// [`Consumed`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
-    /// The account.
+    /// The pool of the account.
     pub pool: Pool,
-    /// Which incarnation of the account: a receipt of an earlier one returns no credit.
+    /// The incarnation of the account. A receipt of an earlier incarnation returns no credit.
     pub epoch: u32,
-    /// Bytes to return.
+    /// The credit to return, in bytes.
     pub bytes: u32,
     /// A synchronous send to acknowledge.
     pub rsvp: Option<RsvpTag>,
-    /// Where RSVP counts the message until it is consumed; 0: nowhere.
+    /// The id of the RSVP counter that tracks the message until it is consumed; 0 if there is none.
     pub place: u32,
-    /// The message was put together by fragmentation, which numbers such messages and waits for
-    /// their consumption (DECISIONS 15).
+    /// The number that fragmentation gave the message, if it was reassembled. Fragmentation waits
+    /// for the consumption of such messages.
     pub reassembled: Option<u32>,
 }
 
-/// What became of consumed messages. Every disposition returns their credit; only `Handled` lets
-/// them be reported as delivered. The greater of two dispositions describes both messages.
+/// The outcome of consuming messages.
+///
+/// Every disposition returns their credit, but only `Handled` lets them be reported as delivered.
+/// Two dispositions combine to the greater one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disposition {
     /// The application, or a service acting for it, processed them.
@@ -127,14 +134,15 @@ pub enum Disposition {
     Failed,
 }
 
-/// The application, or a layer that absorbs messages, is done with messages of `from`.
+/// A report that the application, or a layer that absorbs messages, has finished with messages of
+/// one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consumed {
     /// The sender.
     pub from: Uuid,
-    /// The account.
+    /// The pool of the account.
     pub pool: Pool,
-    /// Its incarnation.
+    /// The incarnation of the account.
     pub epoch: u32,
     /// Bytes consumed.
     pub bytes: u64,
@@ -142,16 +150,16 @@ pub struct Consumed {
     pub messages: u32,
     /// A synchronous send to acknowledge.
     pub rsvp: Option<RsvpTag>,
-    /// Where RSVP counted them; 0: nowhere.
+    /// The id of the RSVP counter that tracks the messages; 0 if there is none.
     pub place: u32,
     /// Reported to the synchronous sends and flushes that cover these messages.
     pub disposition: Disposition,
-    /// The number of the message, if it was put together by fragmentation.
+    /// The number that fragmentation gave the message, if it was reassembled.
     pub reassembled: Option<u32>,
 }
 
 impl Consumed {
-    /// One consumed message.
+    /// Creates the report for one message.
     #[must_use]
     pub fn one(from: Uuid, r: Receipt) -> Self {
         Self {
@@ -167,7 +175,8 @@ impl Consumed {
         }
     }
 
-    /// Adds `other` if it is of the same account and nobody waits for it in particular.
+    /// Adds `other` to this report and returns `true`, unless it belongs to another account or must
+    /// be reported individually.
     pub fn absorb(&mut self, other: &Consumed) -> bool {
         let account = |c: &Consumed| (c.from, c.pool, c.epoch, c.place, c.disposition);
         let same = account(self) == account(other);

@@ -1,33 +1,39 @@
-//! Views as protocols use them: members by identity, cheap to clone.
+//! Group views. Members are identified by UUID, and a view is cheap to clone.
 
 use crate::{Uuid, wire};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The name of a view. Ordered by number first, then creator (`ViewId.compareTo`); whether a view
-/// is newer is decided by the number alone.
+/// The identifier of a view.
+///
+/// Ids are ordered by number, then by creator (JGroups `ViewId.compareTo`). Only the number decides
+/// whether a view is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ViewId {
-    /// The counter.
+    /// The view number.
     pub id: u64,
     /// The coordinator that created the view.
     pub creator: Uuid,
 }
 
-/// A view: who is in the group, in which order. The first member is the coordinator, always.
+/// The ordered list of a group's members. The first member is always the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// The id.
+    /// The view id.
     pub id: ViewId,
     /// The members, coordinator first. Never empty.
     pub members: Arc<[Uuid]>,
-    /// The merged views; empty unless this is a MergeView.
+    /// The views that were merged; empty unless this is a merge view (JGroups `MergeView`).
     pub subgroups: Arc<[View]>,
 }
 
 impl View {
-    /// An ordinary view.
+    /// Creates a view without subgroups.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `members` is empty.
     #[must_use]
     pub fn new(id: u64, creator: Uuid, members: impl Into<Arc<[Uuid]>>) -> Self {
         let members = members.into();
@@ -35,60 +41,62 @@ impl View {
         Self { id: ViewId { id, creator }, members, subgroups: Arc::new([]) }
     }
 
-    /// The first member.
+    /// Returns the coordinator, which is the first member.
     #[must_use]
     pub fn coordinator(&self) -> Uuid {
         self.members[0]
     }
 
-    /// Whether `m` is a member.
+    /// Returns whether `m` is a member.
     #[must_use]
     pub fn contains(&self, m: Uuid) -> bool {
         self.rank(m).is_some()
     }
 
-    /// The position of `m`, counted from 0.
+    /// Returns the zero-based position of `m`.
     #[must_use]
     pub fn rank(&self, m: Uuid) -> Option<usize> {
         self.members.iter().position(|x| *x == m)
     }
 
-    /// Whether this view merges `a` and `b`, which did not come from the same view: whatever one of
-    /// them sent before the other will not get.
+    /// Returns whether this view merges `a` and `b` from different views. If so, neither will
+    /// receive the messages that the other sent before the merge.
     #[must_use]
     pub fn reunites(&self, a: Uuid, b: Uuid) -> bool {
         !self.together(a, b)
     }
 
-    /// Whether this view came out of a merge.
+    /// Returns whether this view is the result of a merge.
     #[must_use]
     pub fn is_merge(&self) -> bool {
         !self.subgroups.is_empty()
     }
 
-    /// Whether `a` and `b` stayed together through this view: it is no merge, or they come from the
-    /// same views. Two parts of a merge may be of one view, where a member had only just installed it.
+    /// Returns whether `a` and `b` entered this view together: it is not a merge view, or they come
+    /// from the same views.
+    ///
+    /// Two subgroups can have the same view id, if a member had only just installed that view.
     #[must_use]
     pub fn together(&self, a: Uuid, b: Uuid) -> bool {
         let comes_from = |m, id| self.subgroups.iter().any(|v| v.id == id && v.contains(m));
         self.subgroups.iter().all(|v| comes_from(a, v.id) == comes_from(b, v.id))
     }
 
-    /// Members of `self` that are not in `other`, in order.
+    /// Returns the members of `self` that are not in `other`, in view order.
     #[must_use]
     pub fn without(&self, other: &View) -> Vec<Uuid> {
         self.members.iter().copied().filter(|m| !other.contains(*m)).collect()
     }
 
-    /// The right-hand neighbour of `m` in view order, the last one's being the first.
+    /// Returns the member after `m` in view order, wrapping around at the end.
     #[must_use]
     pub fn right_of(&self, m: Uuid) -> Option<Uuid> {
         let r = self.rank(m)?;
         Some(self.members[(r + 1) % self.members.len()])
     }
 
-    /// From the wire; `None` if it names no member, or one that is not a member identity, or one
-    /// twice, or an id below 0.
+    /// Converts from the wire type. Returns `None` if the view is empty, has a duplicate member or
+    /// an address that is not a member UUID, or has a negative number.
     #[must_use]
     pub fn from_wire(v: &wire::View) -> Option<View> {
         Self::from_wire_at(v, true)
@@ -115,7 +123,7 @@ impl View {
         })
     }
 
-    /// To the wire. A merge view carries its subgroups.
+    /// Converts to the wire type. A merge view includes its subgroups.
     #[must_use]
     pub fn to_wire(&self) -> wire::View {
         wire::View {
@@ -127,13 +135,14 @@ impl View {
 }
 
 impl ViewId {
-    /// From the wire; `None` if the creator is no member identity or the number is negative.
+    /// Converts from the wire type. Returns `None` if the creator is not a member UUID or the
+    /// number is negative.
     #[must_use]
     pub fn from_wire(v: &wire::ViewId) -> Option<ViewId> {
         Some(ViewId { id: u64::try_from(v.id).ok()?, creator: v.creator.uuid()? })
     }
 
-    /// To the wire.
+    /// Converts to the wire type.
     #[must_use]
     pub fn to_wire(self) -> wire::ViewId {
         wire::ViewId { creator: self.creator.into(), id: self.id as i64 }
@@ -165,14 +174,17 @@ mod tests {
     use crate::testing::solo::{id, view};
 
     #[test]
-    fn parts_of_one_view_were_together_and_parts_of_two_were_not() {
-        let part = |n, members: &[u64]| View::clone(&view(n, members));
-        let merged = |parts: &[View]| View { subgroups: parts.into(), ..part(9, &[1, 2, 3]) };
+    fn subgroups_with_one_view_id_were_together() {
+        let subgroup = |n, members: &[u64]| View::clone(&view(n, members));
+        let merged = |subgroup_list: &[View]| View {
+            subgroups: subgroup_list.into(),
+            ..subgroup(9, &[1, 2, 3])
+        };
         let one = ViewId { id: 5, creator: id(1) };
-        let late = View { id: one, ..part(5, &[3]) };
-        let same = merged(&[View { id: one, ..part(5, &[1, 2]) }, late]);
+        let late = View { id: one, ..subgroup(5, &[3]) };
+        let same = merged(&[View { id: one, ..subgroup(5, &[1, 2]) }, late]);
         assert!(same.together(id(1), id(2)) && same.together(id(1), id(3)));
-        let other = merged(&[part(5, &[1, 2]), part(6, &[3])]);
+        let other = merged(&[subgroup(5, &[1, 2]), subgroup(6, &[3])]);
         assert!(other.together(id(1), id(2)) && !other.together(id(1), id(3)));
         assert!(other.reunites(id(1), id(3)) && !same.reunites(id(1), id(3)));
     }

@@ -1,4 +1,4 @@
-//! A few members on a network without loss, in one thread, under a steady load.
+//! A single-threaded cluster on a lossless network, under steady load.
 
 use bytes::Bytes;
 use rgroups_core::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// The members, and what is on its way between them.
+/// The members, and the datagrams in flight between them.
 pub(crate) struct Cluster {
     members: Vec<Member>,
     now: Time,
-    /// Each message is a request of its own.
-    pub(crate) apart: bool,
+    /// Whether each message is submitted as a separate command.
+    pub(crate) separate_commands: bool,
 }
 
 struct Member {
@@ -28,7 +28,7 @@ struct Member {
 }
 
 impl Cluster {
-    /// So many members in one view.
+    /// Forms a group of `n` members from the in-process preset.
     pub(crate) fn formed(n: usize, total_order: bool) -> Self {
         let mut plan = StackPlan::in_process();
         if total_order {
@@ -51,7 +51,7 @@ impl Cluster {
             let node = Node::new(plan, env).expect("a valid plan");
             Member { node, at, mailbox: VecDeque::new(), delivered: 0, view: 0 }
         });
-        let mut c = Cluster { members: members.collect(), now: Time(0), apart: false };
+        let mut c = Cluster { members: members.collect(), now: Time(0), separate_commands: false };
         for i in 0..n {
             let cluster = Bytes::from_static(b"steady");
             c.members[i].node.submit(c.now, Command::Connect { cluster });
@@ -67,7 +67,8 @@ impl Cluster {
         c
     }
 
-    /// Each member multicasts `payload` so many times; all is delivered and consumed everywhere.
+    /// Multicasts `payload` `messages` times from each member, and runs until all members have
+    /// consumed all messages.
     pub(crate) fn burst(&mut self, messages: usize, payload: &Bytes) {
         self.now += Duration::from_millis(1);
         for m in &mut self.members {
@@ -75,7 +76,7 @@ impl Cluster {
                 let message = Message::multicast(Body::bytes(payload.clone()));
                 send::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
             };
-            match self.apart {
+            match self.separate_commands {
                 false => m.node.submit_sends(self.now, (0..messages).map(send)),
                 true => (0..messages).for_each(|i| m.node.submit(self.now, Command::Send(send(i)))),
             }
@@ -83,12 +84,12 @@ impl Cluster {
         while self.turns() {}
     }
 
-    /// Messages delivered so far, at all members together.
+    /// Returns the total number of messages delivered at all members.
     pub(crate) fn delivered(&self) -> u64 {
         self.members.iter().map(|m| m.delivered).sum()
     }
 
-    /// One turn of each member. Whether anything happened.
+    /// Runs one turn of each member. Returns whether any datagram or delivery resulted.
     fn turns(&mut self) -> bool {
         let mut busy = false;
         for i in 0..self.members.len() {
@@ -117,9 +118,9 @@ impl Cluster {
                         m.node.submit(now, Command::Consumed(d.consumed()));
                         busy = true;
                     }
-                    AppEvent::Deliver(MessageBatch::Run(row)) => {
-                        m.delivered += row.len() as u64;
-                        let consumed = row.consumed().into_iter().collect();
+                    AppEvent::Deliver(MessageBatch::Run(run)) => {
+                        m.delivered += run.len() as u64;
+                        let consumed = run.consumed().into_iter().collect();
                         m.node.submit(now, Command::Consumed(consumed));
                         busy = true;
                     }

@@ -1,6 +1,8 @@
-//! How many allocations a multicast costs in a steady flow: from the application's send through all
-//! layers and codecs to the application of every member, and to stability. A message must cost none
-//! of its own; what is left is shared by the many of a packet, of a chunk, or of a round of STABLE.
+//! Counts the allocations per multicast under steady load, from the send through all layers and
+//! codecs to delivery at every member, and to stability.
+//!
+//! A message must not need an allocation of its own. The remaining allocations are amortized over
+//! the messages of a packet, a chunk or a STABLE round.
 
 mod cluster;
 
@@ -10,17 +12,17 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 thread_local! {
-    /// Allocations of this thread, so that tests do not count each other's.
+    /// The number of allocations of this thread, so that concurrent tests do not interfere.
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
-// SAFETY: everything is left to the system's allocator; counting allocates nothing.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: all calls are forwarded to the system allocator, and counting does not allocate.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: what the caller promises is what the system asks for.
+        // SAFETY: the caller's contract is the same as that of the system allocator.
         unsafe { System.alloc(layout) }
     }
 
@@ -37,10 +39,10 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Four members send so many messages of this size in each turn: allocations per delivery, once
-/// buffers and windows have grown as far as they do.
+/// Returns the allocations per delivery once buffers and windows have stopped growing. In each
+/// turn, each of four members sends `messages` messages of `size` bytes.
 fn allocations_per_delivery(size: usize, messages: usize, total_order: bool) -> f64 {
     const TURNS: usize = 10;
     let mut cluster = Cluster::formed(4, total_order);
@@ -49,7 +51,7 @@ fn allocations_per_delivery(size: usize, messages: usize, total_order: bool) -> 
     let (delivered, allocated) = (cluster.delivered(), ALLOCATIONS.get());
     (0..TURNS).for_each(|_| cluster.burst(messages, &payload));
     let delivered = cluster.delivered() - delivered;
-    assert_eq!(delivered, (TURNS * messages * 16) as u64, "all arrives everywhere");
+    assert_eq!(delivered, (TURNS * messages * 16) as u64, "all members deliver all messages");
     (ALLOCATIONS.get() - allocated) as f64 / delivered as f64
 }
 

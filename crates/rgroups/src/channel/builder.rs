@@ -1,4 +1,4 @@
-//! Joining.
+//! Configures a channel and joins a cluster.
 
 use super::{Channel, Owner, Pump};
 use crate::Address;
@@ -11,7 +11,7 @@ use crate::driver::command_queue::{CommandQueue, Request};
 use crate::driver::event_queue::{EventQueue, reserved_per_sender};
 use crate::driver::shared::{Clock, Cuts, Ended, Shared};
 use crate::driver::size_limits::SizeLimits;
-use crate::driver::state::{Form, State, StateReader};
+use crate::driver::state::{State, StateReader, TransferMode};
 use crate::driver::{Budget, Member, Providers, thread};
 use crate::log::log;
 use crate::net::Net;
@@ -26,9 +26,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// A cluster name travels with a 16-bit length.
+/// The maximum length of a cluster name in bytes. The wire format has a signed 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;
-/// The node gives up connecting earlier; this is for one that forgets.
+/// A fallback timeout for outgoing connections. The node normally abandons an attempt earlier.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default of [`ChannelBuilder::inbound_limit`].
 const INBOUND_LIMIT: u64 = 64_000_000;
@@ -42,8 +42,8 @@ pub enum Driver {
     /// On a dedicated thread. A stalled application never delays heartbeats.
     #[default]
     Thread,
-    /// As a task on the tokio runtime that connects, which must have I/O and time enabled (tokio
-    /// panics otherwise). Outside a runtime, connecting fails with [`ConnectError::System`].
+    /// As a task on the current tokio runtime, which must have I/O and time enabled (tokio panics
+    /// otherwise). Outside a runtime, connecting fails with [`ConnectError::System`].
     ///
     /// If the application blocks the runtime, the member sends no heartbeats and may be excluded.
     /// Shutting the runtime down ends the member like a crash.
@@ -61,7 +61,7 @@ impl Driver {
     }
 }
 
-/// Configures a channel and joins.
+/// Configures a [`Channel`] and joins a cluster. Created by [`Channel::builder`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ChannelBuilder {
@@ -85,8 +85,8 @@ impl ChannelBuilder {
         }
     }
 
-    /// The logical name of the member, for people. Default: the host's name and a number. Need not
-    /// be unique.
+    /// Sets the member's logical name, which is used for display and need not be unique. Default:
+    /// the host name followed by a random number.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -98,30 +98,32 @@ impl ChannelBuilder {
         self
     }
 
-    /// Whether [`Events`] leaves out our own multicasts. Default false.
+    /// Sets whether [`Events`] omits this member's own multicasts. Default: `false`.
     pub fn discard_own_messages(mut self, yes: bool) -> Self {
         self.discard_own = yes;
         self
     }
 
     /// Limits the bytes of messages *without flow control* that are queued for the reader of
-    /// [`Events`]. Default 64 MB.
+    /// [`Events`]. Default: 64 MB.
     ///
-    /// Beyond the limit, unreliable messages are dropped. So are reliable ones of a sender that
-    /// ignores backpressure, which the reader learns from
+    /// Beyond the limit, unreliable messages are dropped. So are reliable messages from a sender
+    /// that ignores backpressure, which raises
     /// [`Event::MessagesDropped`](crate::Event::MessagesDropped). rgroups senders bound their own
-    /// `NO_FC` messages, which are queued regardless of the limit: for each sender, up to 16 MB plus
-    /// the configured credits or window sizes. Drops are counted
-    /// in [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
+    /// `NO_FC` messages, which are queued regardless of the limit: for each sender, up to 16 MB
+    /// plus the configured credits or window sizes. Drops are counted in
+    /// [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
         self
     }
 
-    /// How many bytes the program can spare for what it holds. The credit that other members have
-    /// here is theirs by protocol: if nobody reads [`Events`], so much may wait. A view in which it
-    /// is more than this is warned of once, with both numbers; nothing is refused. Smaller
-    /// `max_credits` help. Default 1 GB.
+    /// Sets how much memory, in bytes, the program can spare for unread messages. Default: 1 GB.
+    ///
+    /// If the application stops reading [`Events`], other members can still send up to their full
+    /// credit. When the total credit in a view exceeds the budget, the member logs one warning
+    /// (`RG0414`) with both figures. The budget is not enforced; lower `max_credits` to stay within
+    /// it.
     pub fn memory_budget(mut self, bytes: u64) -> Self {
         self.memory_budget = bytes;
         self
@@ -131,16 +133,21 @@ impl ChannelBuilder {
         &self.config
     }
 
-    /// Joins the cluster, which is created by its first member. Resolves once the first view is
-    /// installed; that view is also the first of the events.
+    /// Joins the cluster, or creates it if no other member is found (JGroups `JChannel.connect`).
+    ///
+    /// Resolves once the first view is installed. That view is also the first event.
+    ///
+    /// # Errors
+    /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, a socket or
+    /// other OS resource is unavailable, or the join fails.
     ///
     /// # Cancel safety
-    /// Dropping the future gives the join up.
+    /// Dropping the future cancels the join.
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
         let driver = self.driver;
         let (member, owner, joined) = self.prepare(cluster)?;
         driver.spawn(member).map_err(ConnectError::System)?;
-        // If this future is dropped, so are the last handles, and the member leaves.
+        // Dropping this future drops the last handles, which makes the member leave.
         let events = Events::new(Arc::clone(&owner));
         match joined.await {
             Ok(Ok(())) => Ok((Channel::new(owner), events)),
@@ -149,14 +156,18 @@ impl ChannelBuilder {
         }
     }
 
-    /// Joins, and fetches the state of another member before any message is delivered: as
-    /// [`ChannelBuilder::connect`] and [`Channel::fetch_state`] in one. `timeout` is for the state
-    /// and begins with the first view; `None` is what the first member of the cluster gets.
+    /// Joins the cluster and fetches another member's state before any message is delivered.
     ///
-    /// If the state cannot be had, the member leaves again.
+    /// This combines [`ChannelBuilder::connect`] and [`Channel::fetch_state`]. `timeout` applies to
+    /// the state transfer and starts at the first view. The state is `None` for the first member of
+    /// a cluster.
+    ///
+    /// # Errors
+    /// Returns the errors of [`ChannelBuilder::connect`], or [`ConnectError::State`] if the
+    /// transfer fails. In that case the member leaves again.
     ///
     /// # Cancel safety
-    /// Dropping the future gives the join up.
+    /// Dropping the future cancels the join.
     pub async fn connect_with_state(
         self,
         cluster: &str,
@@ -167,12 +178,18 @@ impl ChannelBuilder {
         Ok((channel, events, state))
     }
 
-    /// As [`ChannelBuilder::connect_with_state`], for a state that is read piece by piece and may be
-    /// larger than memory ([`Channel::fetch_state_stream`]). Resolves with the first view, before
-    /// the state has come: read it to its end before the events.
+    /// Like [`ChannelBuilder::connect_with_state`], but streams the state, which may be larger than
+    /// memory. See [`Channel::fetch_state_stream`].
+    ///
+    /// Resolves at the first view, before the state has arrived. Read the state to the end before
+    /// reading events.
+    ///
+    /// # Errors
+    /// Returns the errors of [`ChannelBuilder::connect`]. Transfer errors are returned by
+    /// [`StateReader::next`].
     ///
     /// # Cancel safety
-    /// Dropping the future gives the join up.
+    /// Dropping the future cancels the join.
     pub async fn connect_with_state_stream(
         self,
         cluster: &str,
@@ -181,7 +198,7 @@ impl ChannelBuilder {
         self.connect_prepared(cluster, timeout, |_| Ok(())).await
     }
 
-    /// The same; what `prepare` does with the channel is done before anything happens there.
+    /// Like [`Self::connect_with_state_stream`], but calls `prepare` before the driver starts.
     pub(crate) async fn connect_prepared(
         self,
         cluster: &str,
@@ -192,8 +209,8 @@ impl ChannelBuilder {
         let (member, owner, joined) = self.prepare(cluster)?;
         let channel = Channel::new(Arc::clone(&owner));
         prepare(&channel).map_err(ConnectError::System)?;
-        // Asked before there is a view, so that nothing is delivered before the state.
-        let reader = StateReader::ask(&owner.shared, None, timeout)?;
+        // Request the state before the first view, so that no message is delivered ahead of it.
+        let reader = StateReader::request(&owner.shared, None, timeout)?;
         driver.spawn(member).map_err(ConnectError::System)?;
         let events = Events::new(owner);
         match joined.await {
@@ -203,13 +220,15 @@ impl ChannelBuilder {
         }
     }
 
-    /// Callback style: joins, and calls `receiver` for everything that happens, on a thread of its
-    /// own.
+    /// Joins the cluster and passes every event to `receiver` on a dedicated thread.
     ///
-    /// The thread keeps the member in the cluster: it ends with [`Channel::close`].
+    /// That thread keeps the member in the cluster until [`Channel::close`] is called.
+    ///
+    /// # Errors
+    /// Returns the errors of [`ChannelBuilder::connect`].
     ///
     /// # Cancel safety
-    /// Dropping the future gives the join up.
+    /// Dropping the future cancels the join.
     pub async fn connect_with<R: Receiver>(
         self,
         cluster: &str,
@@ -220,16 +239,21 @@ impl ChannelBuilder {
         Ok(channel)
     }
 
-    /// As [`ChannelBuilder::connect`], without a thread: the caller drives the member by calling
-    /// [`Pump::pump`], in its own loop and on its own thread. Returns before the join: pump until
-    /// [`Pump::channel`] has the channel.
+    /// Like [`ChannelBuilder::connect`], but without a driver thread. The caller runs the member by
+    /// calling [`Pump::pump`] from its own loop.
+    ///
+    /// Returns before the join completes. Keep pumping until [`Pump::channel`] returns the channel.
+    ///
+    /// # Errors
+    /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, or a socket or
+    /// other OS resource is unavailable.
     pub fn connect_pumped(self, cluster: &str) -> Result<(Pump, Events), ConnectError> {
         let (member, owner, _joined) = self.prepare(cluster)?;
         let events = Events::new(Arc::clone(&owner));
         Ok((Pump::new(member, owner), events))
     }
 
-    #[expect(clippy::type_complexity, reason = "taken apart at once by the two callers")]
+    #[expect(clippy::type_complexity, reason = "callers destructure the tuple immediately")]
     fn prepare(
         self,
         cluster: &str,
@@ -241,16 +265,16 @@ impl ChannelBuilder {
         let (local, seed) = fresh_identity(self.config.plan().capabilities())?;
         let name: Arc<str> = self.name.unwrap_or_else(|| default_name(local)).into();
         let net = Net::bind(&self.config.net_plan(CONNECT_TIMEOUT)?)
-            .map_err(|f| ConnectError::Bind { what: f.what, source: f.source })?;
+            .map_err(|f| ConnectError::Bind { what: f.socket, source: f.source })?;
         let physical = net.bound().transport;
-        let form = Form::of(&self.config, physical.ip())?;
+        let form = TransferMode::of(&self.config, physical.ip())?;
         let env =
             NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
         let node = Node::new(self.config.plan(), env)
             .map_err(|problems| crate::config::problems(&problems))?;
         let waker = net.waker().map_err(ConnectError::System)?;
         let shared = Arc::new(Shared {
-            asked: self.config.asked(net.bound().transport.ip()),
+            discovery_targets: self.config.discovery_targets(net.bound().transport.ip()),
             local: Address(local),
             name,
             cluster: cluster.to_owned(),
@@ -277,7 +301,7 @@ impl ChannelBuilder {
         match Diagnostics::start(&self.config, physical, &shared) {
             Ok(Some(diagnostics)) => shared.services.insert(Arc::new(diagnostics)),
             Ok(None) => {}
-            // The member is more useful without diagnostics than not at all.
+            // Diagnostics are optional, so a failure does not prevent the join.
             Err(e) => log!(warn, shared, code = "RG0203"; "failed to start diagnostics: {e}"),
         }
         let providers =
@@ -291,17 +315,18 @@ impl ChannelBuilder {
     }
 }
 
-/// A part of the credit that is small enough not to be missed by a sender that waits for it.
+/// Returns how many consumed bytes a reader may accumulate before reporting them. The amount is a
+/// small fraction of the credit, so that withholding it does not stall a sender.
 fn report_consumed(plan: &StackPlan) -> u64 {
-    const MOST: u64 = 64_000;
-    const PART: u64 = 16;
+    const MAX_BYTES: u64 = 64_000;
+    const DIVISOR: u64 = 16;
     let multicast = plan.config::<MfcConfig>().map(|c| c.max_credits.0);
-    let least =
+    let min_credit =
         multicast.into_iter().chain(plan.config::<UfcConfig>().map(|c| c.max_credits.0)).min();
-    least.map_or(MOST, |credit| MOST.min(credit / PART))
+    min_credit.map_or(MAX_BYTES, |credit| MAX_BYTES.min(credit / DIVISOR))
 }
 
-/// A tagged identity that nobody had before, and a seed.
+/// Generates a random UUID tagged with `capabilities`, and a random seed.
 fn fresh_identity(capabilities: u32) -> Result<(Uuid, u64), ConnectError> {
     let mut words = [[0u8; 8]; 3];
     for w in &mut words {
@@ -311,7 +336,7 @@ fn fresh_identity(capabilities: u32) -> Result<(Uuid, u64), ConnectError> {
     Ok((capabilities::tagged(msb, lsb, capabilities), seed))
 }
 
-/// Host name and a number, as JGroups does.
+/// Returns the short host name followed by a number, as JGroups does.
 fn default_name(local: Uuid) -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
     let host = host.or_else(|| std::env::var("HOSTNAME").ok());

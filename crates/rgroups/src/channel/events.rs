@@ -1,8 +1,8 @@
-//! What happened, as the application reads it.
+//! The stream from which the application reads events.
 
 use crate::channel::Owner;
 use crate::driver::command_queue::Request;
-use crate::driver::event_queue::{Item, Refill, give_back, weight};
+use crate::driver::event_queue::{Item, Refill, record_consumed, weight};
 use crate::driver::state::Cut;
 use crate::{Address, Event, Message};
 use bytes::Bytes;
@@ -15,29 +15,29 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// An event, or a state in its place among them.
+/// An event, or a fetched state at its position in the event order.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum Delivery {
     Event(Event),
     State(Bytes),
 }
 
-/// The only reader of a channel's events: a [`Stream`], and the same as methods. Works on any
-/// executor.
+/// The single reader of a channel's events. It implements [`Stream`], offers equivalent methods,
+/// and works on any executor.
 ///
-/// **Reading is what keeps senders going.** A message counts as consumed when the stream is polled
-/// again after it was returned, or when `Events` is dropped. Until then its bytes are not given
-/// back to its sender as credit, so a reader that stops makes senders wait, and nothing is lost and
-/// nothing piles up.
+/// **Reading returns credit to senders.** A message counts as consumed when the stream is polled
+/// again after returning it, or when `Events` is dropped. Its credit is withheld until then. A
+/// stalled reader therefore applies backpressure to senders: no message is lost and no queue grows
+/// without bound.
 ///
-/// **Dropping `Events` makes the member a pure sender.** Later messages are discarded, their credit
-/// is returned, and synchronous sends list the member in
+/// **Dropping `Events` makes the member send-only.** Later messages are discarded, their credit is
+/// returned, and synchronous sends list the member in
 /// [`not_receiving`](crate::SyncOutcome::not_receiving). If the reader had begun to read messages,
 /// those that it leaves unread are reported as [`failed`](crate::SyncOutcome::failed). If it is
 /// dropped by a panic, so are the current message and all later ones. To keep the other events, use
 /// [`Events::ignore_messages`].
 ///
-/// `Events` cannot see that a handler was interrupted. If its task is aborted, or panics without
+/// `Events` cannot detect that a handler was interrupted. If its task is aborted, or panics without
 /// dropping it, the current message counts as consumed. Call [`Events::fail`] from a drop guard in
 /// that case, or use a [`Receiver`](crate::Receiver).
 #[derive(Debug)]
@@ -46,50 +46,50 @@ pub struct Events {
     ready: VecDeque<Item>,
     from: Uuid,
     batch: std::vec::IntoIter<core::Message>,
-    row: Option<Reading>,
-    /// Returned by the last poll, consumed by the next one.
+    run: Option<RunReader>,
+    /// Receipts of the messages returned by the last poll. The next poll consumes them.
     held: Vec<Consumed>,
     held_weight: u64,
-    /// The sender and the place of the last message that was returned, until it is consumed.
+    /// The sender and receipt position of the last returned message, until it is consumed.
     last: Option<(Uuid, u32)>,
-    /// Whether a message was ever returned.
+    /// Whether any message has been returned.
     has_read: bool,
     /// Set by [`Events::ignore_messages`].
     ignores_messages: bool,
-    /// Consumed, not yet reported.
-    owed: Vec<Consumed>,
-    owed_weight: u64,
-    /// What a state contains that was fetched while this was unread.
+    /// Receipts of consumed messages that have not been reported to the driver.
+    unreported: Vec<Consumed>,
+    unreported_weight: u64,
+    /// The contents of a state that was fetched while earlier messages were still unread.
     cut: Option<Arc<Cut>>,
     cut_number: u64,
 }
 
-/// A row of which messages were not returned yet.
+/// A message run that is being read.
 #[derive(Debug)]
-struct Reading {
+struct RunReader {
     from: Uuid,
-    /// Whose multicasts the numbers count.
+    /// The member in whose multicast stream the seqnos were assigned.
     numbered_by: Uuid,
     account: core::types::message_run::Account,
-    /// That of the last message that was returned.
-    number: i64,
-    /// What the messages that were returned owe, and is not held yet.
+    /// The seqno of the last returned message.
+    seqno: i64,
+    /// The combined receipt of the returned messages that are not yet in `Events::held`.
     taken: Option<Consumed>,
     payloads: std::vec::IntoIter<Bytes>,
 }
 
-impl Reading {
-    fn of(row: MessageRun) -> Self {
-        let number = row.numbers.map_or(0, |(_, first)| first.wrapping_sub(1));
-        let numbered_by = row.numbered_by();
-        let MessageRun { src: from, account, payloads, .. } = row;
-        Self { from, numbered_by, account, number, taken: None, payloads: payloads.into_iter() }
+impl RunReader {
+    fn of(run: MessageRun) -> Self {
+        let seqno = run.numbers.map_or(0, |(_, first)| first.wrapping_sub(1));
+        let numbered_by = run.numbered_by();
+        let MessageRun { src: from, account, payloads, .. } = run;
+        Self { from, numbered_by, account, seqno, taken: None, payloads: payloads.into_iter() }
     }
 
-    /// What the next message carries. `number` is then its number.
+    /// Returns the next payload and advances `seqno` to it.
     fn next(&mut self) -> Option<Bytes> {
         let payload = self.payloads.next()?;
-        self.number = self.number.wrapping_add(1);
+        self.seqno = self.seqno.wrapping_add(1);
         let one = Consumed::one(self.from, self.account.receipt(&payload));
         match &mut self.taken {
             Some(sum) => {
@@ -108,41 +108,44 @@ impl Events {
             ready: VecDeque::new(),
             from: Uuid::new(0, 0),
             batch: Vec::new().into_iter(),
-            row: None,
+            run: None,
             held: Vec::new(),
             held_weight: 0,
             last: None,
             has_read: false,
             ignores_messages: false,
-            owed: Vec::new(),
-            owed_weight: 0,
+            unreported: Vec::new(),
+            unreported_weight: 0,
             cut: None,
             cut_number: 0,
         }
     }
 
-    /// The next event; `None` when the channel is closed and everything was read.
+    /// Waits for the next event. Returns `None` once the channel is closed and all events have been
+    /// read.
     ///
     /// # Cancel safety
-    /// Safe: an event is taken only when it is returned.
+    /// This method is cancel safe. An event is removed from the queue only when it is returned.
     pub async fn next(&mut self) -> Option<Event> {
         std::future::poll_fn(|cx| self.poll_event(cx)).await
     }
 
-    /// Appends what is ready, at most `max` events, and waits only if nothing is. Returns how many;
-    /// 0 when the channel is closed and everything was read.
+    /// Appends up to `max` events to `buf`, waiting only if none is ready. A `max` of 0 is treated
+    /// as 1.
     ///
-    /// The messages of a batch count as consumed together, when the stream is polled again.
+    /// Returns the number of events appended, which is 0 once the channel is closed and all events
+    /// have been read. The messages of a batch are consumed together when the stream is polled
+    /// again.
     ///
     /// # Cancel safety
-    /// Safe: events are taken only when the call returns.
+    /// This method is cancel safe. Events are removed from the queue only when it returns.
     pub async fn next_batch(&mut self, buf: &mut Vec<Event>, max: usize) -> usize {
         let max = max.max(1);
         let Some(first) = self.next().await else { return 0 };
         let before = buf.len();
         buf.push(first);
         loop {
-            self.take_of_run(buf, max - (buf.len() - before));
+            self.take_from_run(buf, max - (buf.len() - before));
             let n = buf.len() - before;
             match (n < max).then(|| self.take_ready()).flatten() {
                 Some(ev) => buf.push(ev),
@@ -151,24 +154,24 @@ impl Events {
         }
     }
 
-    /// Takes up to `max` messages of the row that is being read, with one receipt for all.
-    fn take_of_run(&mut self, buf: &mut Vec<Event>, max: usize) {
-        let Some(row) = self.row.as_mut().filter(|_| self.cut.is_none()) else { return };
-        let Some(taken) = &mut row.taken else { return };
-        let n = row.payloads.len().min(max);
-        for payload in &row.payloads.as_slice()[..n] {
-            taken.bytes += u64::from(row.account.receipt(payload).bytes);
+    /// Takes up to `max` messages from the current run, under a single receipt.
+    fn take_from_run(&mut self, buf: &mut Vec<Event>, max: usize) {
+        let Some(run) = self.run.as_mut().filter(|_| self.cut.is_none()) else { return };
+        let Some(taken) = &mut run.taken else { return };
+        let n = run.payloads.len().min(max);
+        for payload in &run.payloads.as_slice()[..n] {
+            taken.bytes += u64::from(run.account.receipt(payload).bytes);
             taken.messages += 1;
             self.held_weight += rgroups_core::node::send_cost(payload.len());
         }
-        row.number = row.number.wrapping_add(n as i64);
-        let from = Address(row.from);
+        run.seqno = run.seqno.wrapping_add(n as i64);
+        let from = Address(run.from);
         buf.extend(
-            row.payloads.by_ref().take(n).map(|p| Event::Message(Message::received(from, p))),
+            run.payloads.by_ref().take(n).map(|p| Event::Message(Message::received(from, p))),
         );
     }
 
-    /// The next event if there is one now.
+    /// Returns the next event if one is ready, without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         self.settle();
         if let Some(ev) = self.take_ready() {
@@ -180,11 +183,12 @@ impl Events {
         }
     }
 
-    /// Reports that the application failed to process the message that was returned last.
+    /// Reports that the application failed to process the most recently returned message.
     ///
-    /// The next synchronous send of its sender at [`SyncLevel::OnDeliver`](crate::SyncLevel) that
-    /// covers it, and the next flush of each member, list this member in
-    /// [`SyncOutcome::failed`](crate::SyncOutcome::failed). Its credit is returned as usual.
+    /// The sender's next synchronous send at [`SyncLevel::OnDeliver`](crate::SyncLevel) that covers
+    /// the message, and each member's next flush, list this member in
+    /// [`SyncOutcome::failed`](crate::SyncOutcome::failed). The message's credit is returned as
+    /// usual.
     pub fn fail(&mut self) {
         self.hold_run();
         let last = self.last;
@@ -206,48 +210,49 @@ impl Events {
 
     fn take_ready(&mut self) -> Option<Event> {
         loop {
-            match self.take_happening()? {
-                Happening::Event(ev) => return Some(ev),
-                Happening::State(_) => {}
+            match self.take_delivery()? {
+                Delivery::Event(ev) => return Some(ev),
+                Delivery::State(_) => {}
             }
         }
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
         loop {
-            match self.poll_happening(cx) {
+            match self.poll_delivery(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Ready(Some(Happening::Event(ev))) => return Poll::Ready(Some(ev)),
-                // Whoever reads events has the state from the call that fetched it.
-                Poll::Ready(Some(Happening::State(_))) => {}
+                Poll::Ready(Some(Delivery::Event(ev))) => return Poll::Ready(Some(ev)),
+                // A reader of `Events` receives the state from the operation that fetched it.
+                Poll::Ready(Some(Delivery::State(_))) => {}
             }
         }
     }
 
-    /// As [`Events::next`], with the states that were fetched where they belong.
-    pub(crate) async fn next_with_states(&mut self) -> Option<Happening> {
-        std::future::poll_fn(|cx| self.poll_happening(cx)).await
+    /// Like [`Events::next`], but also returns fetched states at their position in the event order.
+    pub(crate) async fn next_with_states(&mut self) -> Option<Delivery> {
+        std::future::poll_fn(|cx| self.poll_delivery(cx)).await
     }
 
-    fn poll_happening(&mut self, cx: &mut Context<'_>) -> Poll<Option<Happening>> {
+    fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
         self.settle();
         loop {
-            if let Some(h) = self.take_happening() {
+            if let Some(h) = self.take_delivery() {
                 return Poll::Ready(Some(h));
             }
             match self.refill(Some(cx)) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(()) if self.ready.is_empty() => return Poll::Ready(None),
-                // Everything in it may belong to a state that was fetched: then there is more to
-                // wait for.
+                // A fetched state may contain all the new items, in which case the loop waits
+                // again.
                 Poll::Ready(()) => {}
             }
         }
     }
 
-    /// What was not read when a state was fetched, and is in it, is not returned any more.
-    fn look_for_cut(&mut self) {
+    /// Picks up the cut of a newly fetched state, so that unread messages that it contains are
+    /// skipped.
+    fn refresh_cut(&mut self) {
         let cuts = &self.owner.shared.cuts;
         if cuts.number() != self.cut_number {
             self.cut = cuts.last();
@@ -255,35 +260,35 @@ impl Events {
         }
     }
 
-    /// What was returned of a row is held as one.
+    /// Moves the combined receipt of the current run's returned messages to `held`.
     fn hold_run(&mut self) {
-        let taken = self.row.as_mut().and_then(|row| row.taken.take());
+        let taken = self.run.as_mut().and_then(|run| run.taken.take());
         self.held.extend(taken);
     }
 
     fn end_run(&mut self) {
         self.hold_run();
-        self.row = None;
+        self.run = None;
     }
 
-    /// What was returned before is consumed now.
+    /// Marks all previously returned messages as consumed.
     fn settle(&mut self) {
         self.hold_run();
         let mut awaited = false;
         self.has_read |= self.last.take().is_some();
         for c in self.held.drain(..) {
             awaited |= c.rsvp.is_some() || c.reassembled.is_some();
-            if !self.owed.iter_mut().rev().take(8).any(|o| o.absorb(&c)) {
-                self.owed.push(c);
+            if !self.unreported.iter_mut().rev().take(8).any(|o| o.absorb(&c)) {
+                self.unreported.push(c);
             }
         }
-        self.owed_weight += std::mem::take(&mut self.held_weight);
-        if awaited || self.owed_weight >= self.owner.shared.report_consumed {
+        self.unreported_weight += std::mem::take(&mut self.held_weight);
+        if awaited || self.unreported_weight >= self.owner.shared.report_consumed {
             self.report();
         }
     }
 
-    /// Like [`Events::settle`], for messages that were handled at best as `disposition` says.
+    /// Like [`Events::settle`], but downgrades any better disposition to `disposition`.
     fn settle_as(&mut self, disposition: Disposition) {
         self.hold_run();
         self.held.iter_mut().for_each(|c| c.disposition = c.disposition.max(disposition));
@@ -291,16 +296,17 @@ impl Events {
     }
 
     fn report(&mut self) {
-        if !self.owed.is_empty() {
-            let owed = std::mem::take(&mut self.owed);
-            self.owner.shared.commands.push(Request::Command(Command::Consumed(owed)));
+        if !self.unreported.is_empty() {
+            let unreported = std::mem::take(&mut self.unreported);
+            self.owner.shared.commands.push(Request::Command(Command::Consumed(unreported)));
         }
-        self.owner.shared.events.consumed(std::mem::take(&mut self.owed_weight));
+        self.owner.shared.events.consumed(std::mem::take(&mut self.unreported_weight));
     }
 
-    /// `Ready` when there are events, or never will be.
+    /// Fetches items from the event queue. Returns `Ready` if there are some or the queue has
+    /// ended.
     fn refill(&mut self, cx: Option<&Context<'_>>) -> Poll<()> {
-        // Before sleeping: senders may be waiting for exactly this.
+        // Report before sleeping: senders may be waiting for this credit.
         self.report();
         match self.owner.shared.events.refill(cx.map(|cx| cx.waker())) {
             Refill::Items(items) => {
@@ -312,60 +318,60 @@ impl Events {
         }
     }
 
-    fn take_happening(&mut self) -> Option<Happening> {
+    fn take_delivery(&mut self) -> Option<Delivery> {
         loop {
             match self.dequeue()? {
-                Happening::Event(Event::Message(_)) if self.ignores_messages => {
+                Delivery::Event(Event::Message(_)) if self.ignores_messages => {
                     self.settle_as(Disposition::NotReceiving);
                 }
-                happening => return Some(happening),
+                delivery => return Some(delivery),
             }
         }
     }
 
-    fn dequeue(&mut self) -> Option<Happening> {
-        self.look_for_cut();
+    fn dequeue(&mut self) -> Option<Delivery> {
+        self.refresh_cut();
         loop {
             if let Some(m) = self.batch.next() {
-                give_back(&mut self.held, self.from, m.receipt);
+                record_consumed(&mut self.held, self.from, m.receipt);
                 self.held_weight += weight(&m);
                 self.last = Some((self.from, m.receipt.place));
-                let number = self.cut.as_ref().and_then(|_| m.numbered(self.from));
+                let seqno = self.cut.as_ref().and_then(|_| m.numbered(self.from));
                 let m = Message::from_wire(Address(self.from), m.wire);
-                match self.unless_in_state(self.from, number, m) {
-                    Some(event) => return Some(Happening::Event(event)),
+                match self.unless_in_state(self.from, seqno, m) {
+                    Some(event) => return Some(Delivery::Event(event)),
                     None => continue,
                 }
             }
-            if let Some(event) = self.next_of_run() {
-                return Some(Happening::Event(event));
+            if let Some(event) = self.next_from_run() {
+                return Some(Delivery::Event(event));
             }
             match self.ready.pop_front()? {
-                Item::Event(event) => return Some(Happening::Event(event)),
+                Item::Event(event) => return Some(Delivery::Event(event)),
                 Item::State { cut, bytes } => {
-                    // What follows was looked at in the stack.
+                    // The stack has already filtered the messages that follow the state.
                     self.cut = self.cut.take().filter(|c| c.number > cut);
                     if let Some(bytes) = bytes {
-                        return Some(Happening::State(bytes));
+                        return Some(Delivery::State(bytes));
                     }
                 }
                 Item::Messages(MessageBatch::List(list)) => {
                     self.from = list.from;
                     self.batch = list.messages.into_iter();
                 }
-                Item::Messages(MessageBatch::Run(run)) => self.row = Some(Reading::of(run)),
+                Item::Messages(MessageBatch::Run(run)) => self.run = Some(RunReader::of(run)),
             }
         }
     }
 
-    /// The event for a message that was just taken, unless a fetched state contains it.
+    /// Returns the event for a dequeued message, or `None` if a fetched state contains the message.
     fn unless_in_state(
         &mut self,
         from: Uuid,
-        number: Option<(Uuid, i64)>,
+        seqno: Option<(Uuid, i64)>,
         message: Message,
     ) -> Option<Event> {
-        match self.cut.as_ref().zip(number).map(|(cut, number)| cut.inclusion(number)) {
+        match self.cut.as_ref().zip(seqno).map(|(cut, seqno)| cut.inclusion(seqno)) {
             None | Some(Inclusion::Later) => Some(Event::Message(message)),
             Some(Inclusion::Included) => {
                 if self.cut.as_ref().is_some_and(|cut| cut.is_discarded()) {
@@ -380,15 +386,15 @@ impl Events {
         }
     }
 
-    fn next_of_run(&mut self) -> Option<Event> {
+    fn next_from_run(&mut self) -> Option<Event> {
         loop {
-            let row = self.row.as_mut()?;
-            let Some(payload) = row.next() else { break };
-            let (from, number) = (row.from, (row.numbered_by, row.number));
+            let run = self.run.as_mut()?;
+            let Some(payload) = run.next() else { break };
+            let (from, seqno) = (run.from, (run.numbered_by, run.seqno));
             self.held_weight += rgroups_core::node::send_cost(payload.len());
-            self.last = Some((from, row.account.place));
+            self.last = Some((from, run.account.place));
             let message = Message::received(Address(from), payload);
-            if let Some(event) = self.unless_in_state(from, Some(number), message) {
+            if let Some(event) = self.unless_in_state(from, Some(seqno), message) {
                 return Some(event);
             }
         }
@@ -433,10 +439,10 @@ mod tests {
 
     const FROM: Uuid = Uuid::new(1, 1);
 
-    /// Events of a channel whose driver is this test.
+    /// Creates the `Events` of a channel for which the test acts as the driver.
     fn events(report_consumed: u64) -> Events {
         let shared = Shared {
-            asked: String::new(),
+            discovery_targets: String::new(),
             local: Address(FROM),
             name: "A".into(),
             cluster: "test".into(),
@@ -455,7 +461,7 @@ mod tests {
             cuts: crate::driver::shared::Cuts::default(),
             claim: std::sync::Mutex::default(),
             sends_until: std::sync::atomic::AtomicU64::new(u64::MAX),
-            form: crate::driver::state::Form::Whole,
+            form: crate::driver::state::TransferMode::Whole,
             acceptor: std::sync::Mutex::default(),
             services: crate::driver::Services::default(),
         };
@@ -486,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synchronous_send_in_the_middle_of_a_batch_is_acknowledged_with_the_batch() {
+    fn sync_send_within_a_batch_is_acknowledged_with_it() {
         let mut events = events(64_000);
         deliver(&events, &[None, Some(7), None, None]);
         let mut batch = Vec::new();
@@ -498,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unread_message_that_a_fetched_state_lacks_is_reported_or_returned() {
+    fn unread_message_missing_from_state_is_reported_or_returned() {
         let mut events = events(0);
         let message = |seqno| {
             let header = wire::Header::NakAck(wire::header::NakAckHeader::Msg(seqno));
@@ -520,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_returns_credit_before_it_has_read_everything() {
+    fn slow_reader_returns_credit_incrementally() {
         let mut events = events(400);
         deliver(&events, &[None; 5]);
         let mut returned = Vec::new();

@@ -1,4 +1,4 @@
-//! The handle to one member of one cluster.
+//! The channel: an application's handle to its cluster member.
 
 mod admin;
 mod builder;
@@ -16,7 +16,7 @@ pub use send::TrySend;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 
 use crate::driver::command_queue::Request;
-use crate::driver::shared::{Ended, Shared, Watched};
+use crate::driver::shared::{Ended, Shared, ViewState};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Inspection, SendWindow, Stats};
 use crate::{Address, Config, PrimaryStatus, SendError, View};
@@ -29,18 +29,19 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
-/// A handle to one member of one cluster. Cloning gives another handle to the same member; the
-/// methods may be called from anywhere, on any executor.
+/// A handle to one member of a cluster (JGroups `JChannel`).
 ///
-/// When the last handle and [`Events`](crate::Events) are dropped, the member leaves in the
-/// background. [`Channel::close`] does it in the foreground.
+/// Clones refer to the same member. The methods can be called from any thread and on any executor.
+///
+/// When the last handle and the [`Events`](crate::Events) are dropped, the member leaves in the
+/// background. Use [`Channel::close`] to wait for the leave.
 #[derive(Clone, Debug)]
 pub struct Channel {
     owner: Arc<Owner>,
-    views: watch::Receiver<Watched>,
+    views: watch::Receiver<ViewState>,
 }
 
-/// Leaves when the last user goes.
+/// Shared by all handles and `Events`. Dropping it makes the member leave.
 #[derive(Debug)]
 pub(crate) struct Owner {
     pub(crate) shared: Arc<Shared>,
@@ -52,24 +53,24 @@ impl Drop for Owner {
     }
 }
 
-/// The latest view and its changes. A slow reader sees only the newest.
+/// A watcher of the installed view. A slow reader skips views and sees only the newest.
 #[derive(Clone, Debug)]
 pub struct Views {
-    inner: watch::Receiver<Watched>,
+    inner: watch::Receiver<ViewState>,
 }
 
 impl Views {
-    /// The view now. Marks it as seen.
+    /// Returns the current view and marks it as seen.
     pub fn latest(&mut self) -> View {
         let view = self.inner.borrow_and_update().view.clone();
-        // A channel is handed out after its first view, and views do not go away.
+        // A channel is handed out only after its first view, and the view is never cleared.
         view.expect("a connected channel has a view")
     }
 
-    /// Waits until there is a view that was not seen; `None` when the channel is closed.
+    /// Waits for an unseen view and returns it. Returns `None` once the channel is closed.
     ///
     /// # Cancel safety
-    /// Safe: the view stays unseen.
+    /// This method is cancel safe. A view is marked as seen only when it is returned.
     pub async fn changed(&mut self) -> Option<View> {
         if !self.inner.borrow().closed {
             self.inner.changed().await.ok()?;
@@ -82,7 +83,7 @@ impl Views {
 }
 
 impl Channel {
-    /// Starts to configure a channel.
+    /// Returns a builder for a channel with the given protocol stack.
     pub fn builder(config: Config) -> ChannelBuilder {
         ChannelBuilder::new(config)
     }
@@ -96,36 +97,39 @@ impl Channel {
         &self.owner.shared
     }
 
-    /// This member. A new one for every connect.
+    /// Returns this member's address, which is different for every connect.
     #[must_use]
     pub fn address(&self) -> Address {
         self.shared().local
     }
 
-    /// The logical name of this member.
+    /// Returns this member's logical name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.shared().name
     }
 
-    /// The cluster.
+    /// Returns the cluster name.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.shared().cluster
     }
 
-    /// The logical name of a member, if it is known; of members of the view it nearly always is.
+    /// Returns a member's logical name, if known. It is almost always known for members of the
+    /// view.
     #[must_use]
     pub fn name_of(&self, member: Address) -> Option<String> {
         self.shared().name_of(member).map(|n| n.to_string())
     }
 
-    /// Waits until the names of all members of a view are known, or the view is no longer the
-    /// installed one. A newcomer may learn a view moments before the names in it; a member that
-    /// does not tell its name keeps this waiting, so put a limit on it.
+    /// Waits until the logical names of all members of `view` are known, or until another view is
+    /// installed.
+    ///
+    /// A joining member may receive a view shortly before the names. A member that never announces
+    /// its name keeps this future pending, so apply a timeout.
     ///
     /// # Cancel safety
-    /// Safe: nothing happens.
+    /// This method is cancel safe. It has no side effects.
     pub async fn names_known(&self, view: &View) {
         let mut names = self.shared().names.subscribe();
         let mut views = self.views();
@@ -145,13 +149,13 @@ impl Channel {
         .await;
     }
 
-    /// A view with logical names: `[A|2] (3) [A, B, C]`.
+    /// Formats a view with logical names, as in `[A|2] (3) [A, B, C]`.
     #[must_use]
     pub fn describe(&self, view: &View) -> String {
         self.shared().describe(view)
     }
 
-    /// The installed view.
+    /// Returns the installed view.
     #[must_use]
     pub fn view(&self) -> View {
         let view = self.views.borrow().view.clone();
@@ -159,40 +163,47 @@ impl Channel {
         view.expect("a connected channel has a view")
     }
 
-    /// The latest view and its changes, for those who do not read [`Events`](crate::Events).
+    /// Returns a watcher of the installed view, for tasks that do not read
+    /// [`Events`](crate::Events).
     #[must_use]
     pub fn views(&self) -> Views {
         Views { inner: self.views.clone() }
     }
 
-    /// What this member says of its view *now*: also a process that was stopped for a while, and has
-    /// not looked at its sockets since, says no more than it can know. `None` if the stack has no
-    /// PRIMARY.
+    /// Returns the primary status of the view, or `None` if the stack has no PRIMARY.
+    ///
+    /// The status is checked against the current time. A process that was paused therefore does not
+    /// report an expired status, even if it has not read its sockets since.
     #[must_use]
     pub fn primary_status(&self) -> Option<PrimaryStatus> {
         let claim = *self.shared().claim.lock().unwrap_or_else(PoisonError::into_inner);
         claim.map(|c| c.at(self.shared().clock.now()).into())
     }
 
-    /// Bytes that may be sent to a member (to everybody for `None`) without waiting, and whom a
-    /// larger message would wait for: lets a producer look before it makes work. For a member that
-    /// nothing was sent to yet it is 0.
+    /// Returns how many bytes can be sent to `to` without waiting, and which member would block a
+    /// larger message. Pass `None` for multicasts.
+    ///
+    /// A producer can use this to check for capacity before it creates a message. The window for a
+    /// member is 0 until the first unicast has been sent to it.
     #[must_use]
     pub fn send_window(&self, to: Option<Address>) -> SendWindow {
-        let line = to.map_or(QueueId::Multicast, |a| QueueId::Unicast(a.0));
-        let (bytes, blocked_on) = self.shared().commands.window(line);
+        let queue = to.map_or(QueueId::Multicast, |a| QueueId::Unicast(a.0));
+        let (bytes, blocked_on) = self.shared().commands.window(queue);
         SendWindow { bytes, blocked_on }
     }
 
-    /// Sends a request to a service of the stack, and returns its result. This is how an application
-    /// talks to a [custom protocol](crate::protocol). The service enforces `timeout`; `None` selects
-    /// its default.
+    /// Sends a request to a service of the stack, and returns its result. This is how an
+    /// application talks to a [custom protocol](crate::protocol). The service enforces `timeout`;
+    /// `None` selects its default.
     ///
     /// # Errors
-    /// [`SendError::NoService`] if no layer provides the service, and [`SendError::Closed`].
+    /// Returns [`SendError::NoService`] if no layer provides the service,
+    /// [`SendError::TooManyRequests`] if the service has reached its limit of pending requests, and
+    /// [`SendError::Closed`] if the channel is closed.
     ///
     /// # Cancel safety
-    /// Dropping the future asks the service to withdraw the request, which may have taken effect.
+    /// Dropping the future asks the service to withdraw the request, which may already have taken
+    /// effect.
     pub async fn request<R: ServiceRequest>(
         &self,
         request: R,
@@ -214,48 +225,54 @@ impl Channel {
         shared.commands.call(op, request.command(op, timeout), deadline, None).await.output::<R>()
     }
 
-    /// Counters.
+    /// Returns the cumulative counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.shared().stats()
     }
 
-    /// What is held where, and who makes sends wait.
+    /// Returns the current queue sizes and the members that block sends.
     #[must_use]
     pub fn gauges(&self) -> Gauges {
         self.shared().gauges()
     }
 
-    /// What the protocols report about themselves; `None` when the channel is closed.
+    /// Returns a snapshot of the state of all protocols, or `None` if the channel is closed.
     ///
     /// # Cancel safety
-    /// Safe: nothing happens.
+    /// This method is cancel safe. It has no side effects.
     pub async fn inspect(&self) -> Option<Inspection> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         if !self.shared().commands.push(Request::Inspect(reply)) {
             return None;
         }
-        answer.await.ok()
+        response.await.ok()
     }
 
-    /// Whether the channel can send.
+    /// Returns `true` if the channel is open for sending.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.shared().commands.is_open()
     }
 
-    /// Leaves properly: sends what was accepted, waits until its receivers have it (else
-    /// [`CloseError::Undelivered`]), tells the coordinator, waits until it confirms.
-    /// When it returns, all sockets of the member are closed, also with an error. All handles are
-    /// closed with it; calls that wait are answered with "closed".
+    /// Leaves the cluster gracefully.
+    ///
+    /// Sends all accepted messages, waits until their receivers have them, notifies the coordinator
+    /// and waits for its confirmation. This closes every handle to the member, and pending
+    /// operations end as closed. On return, all sockets of the member are closed, even after an
+    /// error.
+    ///
+    /// # Errors
+    /// Returns [`CloseError::Undelivered`] if accepted messages may be lost, and
+    /// [`CloseError::Unconfirmed`] if the coordinator did not confirm in time.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the wait only: the member leaves.
+    /// Dropping the future only cancels the wait. The member still leaves.
     pub async fn close(self) -> Result<(), CloseError> {
         let began = Instant::now();
         self.shared().commands.close();
         let mut ended = self.shared().ended.subscribe();
-        // The sender lives in `self`, so the wait ends with the value.
+        // `self` keeps the watch sender alive, so the wait always yields a value.
         let how = ended.wait_for(|e| *e != Ended::Running).await.map(|e| *e);
         if let Some(error) = self.shared().undelivered.get() {
             return Err(error.clone());
@@ -266,13 +283,13 @@ impl Channel {
         }
     }
 
-    /// Goes without leaving, as a crash would. For tests and demonstrations.
+    /// Stops the member without leaving, to simulate a crash in tests and demonstrations.
     #[doc(hidden)]
     pub fn kill(&self) {
         self.shared().commands.push(Request::Abort);
     }
 
-    /// Faults on request.
+    /// Returns a handle for fault injection.
     #[doc(hidden)]
     #[must_use]
     pub fn admin(&self) -> Admin {

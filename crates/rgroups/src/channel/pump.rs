@@ -1,4 +1,4 @@
-//! The caller drives.
+//! A driver that runs on the caller's thread.
 
 use crate::Channel;
 use crate::channel::Owner;
@@ -6,8 +6,11 @@ use crate::driver::{Member, Step};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs a member on the caller's thread. Dropping it is a crash as far as the others are concerned;
-/// to leave, close the channel and pump until [`Pump::pump`] returns false.
+/// Runs a member on the caller's thread. Created by
+/// [`ChannelBuilder::connect_pumped`](crate::ChannelBuilder::connect_pumped).
+///
+/// Dropping the pump looks like a crash to the other members. To leave gracefully, close the
+/// channel and keep pumping until [`Pump::pump`] returns `false`.
 #[derive(Debug)]
 pub struct Pump {
     member: Member,
@@ -19,20 +22,22 @@ impl Pump {
         Self { member, owner }
     }
 
-    /// The channel, once it has joined.
+    /// Returns the channel, or `None` if the member has not joined yet.
     #[must_use]
     pub fn channel(&self) -> Option<Channel> {
         let joined = self.owner.shared.view.borrow().view.is_some();
         joined.then(|| Channel::new(Arc::clone(&self.owner)))
     }
 
-    /// Does one turn: waits at most `timeout` for something to do, then does a bounded amount of
-    /// it. Must be called often: heartbeats are sent from here. False when the member has ended.
+    /// Waits up to `timeout` for work, then runs one turn of bounded length. Returns `false` once
+    /// the member has stopped.
+    ///
+    /// Call this frequently, because it also sends the heartbeats.
     pub fn pump(&mut self, timeout: Duration) -> bool {
         self.member.wait_and_turn(Some(timeout))
     }
 
-    /// Does one turn without blocking, for use in the caller's own event loop. On Unix, wait for
+    /// Runs one turn without blocking, for use in the caller's own event loop. On Unix, wait for
     /// the pump's [descriptor](std::os::fd::AsRawFd) to become readable, or for the returned
     /// deadline.
     pub fn step(&mut self) -> Step {

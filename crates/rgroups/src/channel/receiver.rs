@@ -1,6 +1,6 @@
-//! Callback style, for programs that are shaped like Java receivers.
+//! A callback interface, as an alternative to reading [`Events`].
 
-use crate::channel::events::Happening;
+use crate::channel::events::Delivery;
 use crate::{
     Address, Event, Events, Message, PrimaryStatus, StateResponder, View, ViewId, block_on,
 };
@@ -20,17 +20,23 @@ impl<E: std::error::Error> From<E> for Failed {
     }
 }
 
-/// Is called for what happens, one call at a time, in order. A message is consumed when its call
-/// has returned, so a slow receiver slows senders; it may send, and wait for it.
+/// Callbacks for a channel's events (JGroups `Receiver`). See
+/// [`ChannelBuilder::connect_with`](crate::ChannelBuilder::connect_with).
 ///
-/// A callback that panics is logged (RG0435), and the receiver is called again for the next event.
-/// Its message is reported to the sender as if the callback had returned [`Failed`].
+/// Callbacks run one at a time, in event order. A message is consumed when its callback completes,
+/// so a slow receiver applies backpressure to senders. A callback may send messages and await the
+/// sends.
+///
+/// A panic in a callback is logged (`RG0435`), and the receiver is called again for the next event.
+/// The message is reported to its sender as if the callback had returned [`Failed`].
 pub trait Receiver: Send + 'static {
-    /// A message arrived.
+    /// Called for each delivered message.
     fn message(&mut self, m: Message) -> impl Future<Output = ()> + Send;
 
-    /// A message arrived, and may turn out to be more than the receiver can handle. Implement this
-    /// for receivers that can fail; then [`Receiver::message`] is not called.
+    /// A fallible version of [`Receiver::message`]. If you override it, `message` is not called.
+    ///
+    /// # Errors
+    /// Return [`Failed`] to report to the sender that the message was not processed.
     fn try_message(&mut self, m: Message) -> impl Future<Output = Result<(), Failed>> + Send {
         async {
             self.message(m).await;
@@ -38,50 +44,52 @@ pub trait Receiver: Send + 'static {
         }
     }
 
-    /// A view was installed.
+    /// Called when a view is installed.
     fn view(&mut self, v: View) -> impl Future<Output = ()> + Send {
         let _ = v;
         async {}
     }
 
-    /// We were excluded and are joining anew.
+    /// Called when this member was excluded and is rejoining ([`Event::Rejoining`]).
     fn rejoining(&mut self, reason: String) -> impl Future<Output = ()> + Send {
         let _ = reason;
         async {}
     }
 
-    /// A member was excluded, and whether all that survived it deliver the same of its last messages
-    /// is not known ([`Event::FlushIncomplete`]).
+    /// Called when the surviving members may differ in the last messages of an excluded member
+    /// ([`Event::FlushIncomplete`]).
     fn flush_incomplete(&mut self, of: Vec<Address>) -> impl Future<Output = ()> + Send {
         let _ = of;
         async {}
     }
 
-    /// Reliable messages were dropped ([`Event::MessagesDropped`]).
+    /// Called when reliable messages were dropped ([`Event::MessagesDropped`]).
     fn messages_dropped(&mut self, from: Address, count: u64) -> impl Future<Output = ()> + Send {
         let _ = (from, count);
         async {}
     }
 
-    /// The caller of a state transfer dropped it after it had completed ([`Event::StateDiscarded`]).
-    /// A state that was passed to [`Receiver::set_state`] is still valid.
+    /// Called when a completed state transfer was dropped by its caller
+    /// ([`Event::StateDiscarded`]). A state that was passed to [`Receiver::set_state`] is still
+    /// valid.
     fn state_discarded(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// What follows until the next view is not known to be at every member ([`Event::NotUniform`]).
+    /// Called when the multicasts until the next view may not reach every member
+    /// ([`Event::NotUniform`]).
     fn not_uniform(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// Who comes into this view may not have delivered the same before it
+    /// Called when the members of `view` may have delivered different messages before it
     /// ([`Event::NotSynchronous`]).
     fn not_synchronous(&mut self, view: ViewId) -> impl Future<Output = ()> + Send {
         let _ = view;
         async {}
     }
 
-    /// This member is about to exclude another one ([`Event::Suspected`]).
+    /// Called when this member is about to exclude another member ([`Event::Suspected`]).
     fn suspected(
         &mut self,
         member: Address,
@@ -92,8 +100,7 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
-    /// Whether the installed view is the primary one is known now, or not known any more
-    /// ([`Event::Primary`]).
+    /// Called when the primary status of the installed view changes ([`Event::Primary`]).
     fn primary(
         &mut self,
         view: ViewId,
@@ -103,26 +110,26 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
-    /// A member asks for the state: what the calls before this one made of it. Without an
-    /// implementation the other member hears that there is none.
+    /// Called when another member requests the state. The state must reflect exactly the earlier
+    /// callbacks. The default implementation refuses the request.
     fn get_state(&mut self, request: StateResponder) -> impl Future<Output = ()> + Send {
         drop(request);
         async {}
     }
 
-    /// A state that was fetched with [`Channel::fetch_state`](crate::Channel::fetch_state): it takes
-    /// the place of what the calls before this one made. The caller gets it as well.
+    /// Called with a state fetched by [`Channel::fetch_state`](crate::Channel::fetch_state), which
+    /// replaces the effects of all earlier callbacks. The caller of `fetch_state` also receives it.
     fn set_state(&mut self, state: Bytes) -> impl Future<Output = ()> + Send {
         let _ = state;
         async {}
     }
 }
 
-/// Calls the receiver until the events end.
+/// Dispatches events to the receiver until the stream ends.
 fn run<R: Receiver>(mut events: Events, mut receiver: R) {
-    while let Some(happening) = block_on(events.next_with_states()) {
-        let is_message = matches!(happening, Happening::Event(Event::Message(_)));
-        let call = AssertUnwindSafe(|| block_on(dispatch(happening, &mut receiver)));
+    while let Some(delivery) = block_on(events.next_with_states()) {
+        let is_message = matches!(delivery, Delivery::Event(Event::Message(_)));
+        let call = AssertUnwindSafe(|| block_on(dispatch(delivery, &mut receiver)));
         let result = panic::catch_unwind(call).unwrap_or_else(|_| {
             tracing::error!(code = "RG0435", "a receiver callback panicked");
             Err(Failed)
@@ -133,31 +140,31 @@ fn run<R: Receiver>(mut events: Events, mut receiver: R) {
     }
 }
 
-async fn dispatch<R: Receiver>(happening: Happening, receiver: &mut R) -> Result<(), Failed> {
-    match happening {
-        Happening::State(bytes) => receiver.set_state(bytes).await,
-        Happening::Event(Event::View(v)) => receiver.view(v).await,
-        Happening::Event(Event::Message(m)) => receiver.try_message(m).await?,
-        Happening::Event(Event::MessagesDropped { from, count }) => {
+async fn dispatch<R: Receiver>(delivery: Delivery, receiver: &mut R) -> Result<(), Failed> {
+    match delivery {
+        Delivery::State(bytes) => receiver.set_state(bytes).await,
+        Delivery::Event(Event::View(v)) => receiver.view(v).await,
+        Delivery::Event(Event::Message(m)) => receiver.try_message(m).await?,
+        Delivery::Event(Event::MessagesDropped { from, count }) => {
             receiver.messages_dropped(from, count).await;
         }
-        Happening::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
-        Happening::Event(Event::FlushIncomplete { of }) => receiver.flush_incomplete(of).await,
-        Happening::Event(Event::NotSynchronous { view }) => receiver.not_synchronous(view).await,
-        Happening::Event(Event::StateDiscarded) => receiver.state_discarded().await,
-        Happening::Event(Event::NotUniform) => receiver.not_uniform().await,
-        Happening::Event(Event::Suspected { member, by, reason }) => {
+        Delivery::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
+        Delivery::Event(Event::FlushIncomplete { of }) => receiver.flush_incomplete(of).await,
+        Delivery::Event(Event::NotSynchronous { view }) => receiver.not_synchronous(view).await,
+        Delivery::Event(Event::StateDiscarded) => receiver.state_discarded().await,
+        Delivery::Event(Event::NotUniform) => receiver.not_uniform().await,
+        Delivery::Event(Event::Suspected { member, by, reason }) => {
             receiver.suspected(member, by, reason).await;
         }
-        Happening::Event(Event::Primary { view, primary_status }) => {
+        Delivery::Event(Event::Primary { view, primary_status }) => {
             receiver.primary(view, primary_status).await;
         }
-        Happening::Event(Event::StateRequested(r)) => receiver.get_state(r).await,
+        Delivery::Event(Event::StateRequested(r)) => receiver.get_state(r).await,
     }
     Ok(())
 }
 
-/// A thread of its own for the receiver, so that it needs no executor.
+/// Runs the receiver on a dedicated thread, so that it needs no executor.
 pub(crate) fn spawn<R: Receiver>(events: Events, receiver: R) -> io::Result<()> {
     let name = "rgroups receiver".to_owned();
     thread::Builder::new().name(name).spawn(move || run(events, receiver))?;

@@ -1,4 +1,4 @@
-//! Sending, as far as flow control lets it.
+//! Sending under flow control.
 
 use super::Channel;
 use crate::driver::command_queue::Attempt;
@@ -10,36 +10,46 @@ use rgroups_core::types::send;
 use rgroups_core::wire::Flags;
 use rgroups_core::{Command, OpResult};
 
-/// What [`Channel::try_send`] returns.
+/// The result of [`Channel::try_send`].
 pub type TrySend = Result<(), TrySendError>;
 
-/// Which line a message stands in, and what it costs there.
-pub(super) fn line_of(message: &Message) -> (QueueId, u64) {
-    let line = match message.dest() {
+/// Returns the send queue of a message and its cost in bytes.
+pub(super) fn queue_of(message: &Message) -> (QueueId, u64) {
+    let queue = match message.dest() {
         _ if message.sent_flags().contains(Flags::NO_FC) => QueueId::Free,
         None => QueueId::Multicast,
         Some(to) => QueueId::Unicast(to.0),
     };
-    (line, send_cost(message.len()))
+    (queue, send_cost(message.len()))
 }
 
 impl Channel {
-    /// Sends: waits until flow control admits the message, which is at once unless a receiver is
-    /// slow. `Ok` means accepted, not delivered: the message will be delivered to every member of
-    /// the view it is sent in that stays. For "delivered" see [`Channel::send_and_wait`].
+    /// Sends a message, waiting until flow control admits it. This is immediate unless a receiver
+    /// is slow.
     ///
-    /// Regular messages leave in the order of these calls (per destination for unicasts, in one
-    /// line for multicasts). One with [`Flags::NO_FC`] does not wait for credit, within an allowance of
-    /// 2 MB per destination, but never overtakes a message that was accepted before it. One with
-    /// [`Flags::NO_RELIABILITY`] never waits for credit.
+    /// `Ok` means that the message was accepted, not that it was delivered. It will be delivered to
+    /// every surviving member of the view in which it is sent. To wait for delivery, use
+    /// [`Channel::send_and_wait`].
     ///
-    /// With [`Flags::RSVP`] it waits for acknowledgements, as in JGroups, for `RSVP.timeout` at most,
-    /// and fails with [`SendError::Unacknowledged`] if a member is missing, failed or left.
-    /// A message that was received is sent as one of this member, and without that flag.
+    /// Regular messages are sent in call order: there is one queue for multicasts and one per
+    /// unicast destination. Flags change the behaviour as follows:
+    ///
+    /// - [`Flags::NO_FC`]: the message does not wait for credit, up to an allowance of 2 MB per
+    ///   destination. It never overtakes a message that was accepted earlier.
+    /// - [`Flags::NO_RELIABILITY`]: the message never waits for credit.
+    /// - [`Flags::RSVP`]: the send waits for acknowledgements for up to `RSVP.timeout`, as in
+    ///   JGroups.
+    ///
+    /// Sending a received message forwards it with this member as the sender and without the RSVP
+    /// flag.
+    ///
+    /// # Errors
+    /// With [`Flags::RSVP`], returns [`SendError::Unacknowledged`] if a member is missing, failed
+    /// or left. Any other [`SendError`] means that nothing was sent.
     ///
     /// # Cancel safety
-    /// All or nothing: if the future is dropped before it resolves, either nothing is sent, or, if
-    /// the message was admitted in that very moment, it is sent whole. Never half, never twice.
+    /// The send is atomic. If the future is dropped, the message is either not sent or, if it had
+    /// just been admitted, sent in full. It is never sent partially or twice.
     pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
         let shared = self.shared();
         if let Some(payload) = message.bare_mut()
@@ -50,26 +60,26 @@ impl Channel {
             return Ok(());
         }
         let commands = &self.shared().commands;
-        let (line, cost) = line_of(&message);
-        if let Some(stranger) = self.stranger(line, &message) {
-            return Err(SendError::NotMember(stranger));
+        let (queue, cost) = queue_of(&message);
+        if let Some(non_member) = self.non_member(queue, &message) {
+            return Err(SendError::NotMember(non_member));
         }
         let mut message = message.into_sent()?;
-        // What the stack may refuse for its size, or for its view, is asked about.
+        // Skip the fast path if the stack may refuse the message because of its size or the view.
         if !message.has(Flags::RSVP)
-            && bulk(&message) <= self.shared().largest.of(line)
+            && bulk(&message) <= self.shared().largest.of(queue)
             && !self.shared().is_outside()
         {
-            match commands.attempt((line, cost), message, false) {
+            match commands.attempt((queue, cost), message, false) {
                 Attempt::Admitted => return Ok(()),
                 Attempt::Closed => return Err(SendError::Closed),
-                // It waits in the queue, so that nobody who comes later overtakes it.
+                // The message waits in the queue, so that later sends cannot overtake it.
                 Attempt::Crowded(m) | Attempt::NoCredit(m, _) => message = m,
             }
         }
         let op = commands.next_op();
         let send = send::SendRequest { op: Some(op), ..message.into() };
-        match commands.call(op, Command::Send(send), None, Some((line, cost))).await {
+        match commands.call(op, Command::Send(send), None, Some((queue, cost))).await {
             OpResult::Refused(r) => Err(refusal(r)),
             OpResult::Synced(o) => {
                 let by: Vec<Address> =
@@ -80,21 +90,27 @@ impl Channel {
         }
     }
 
-    /// The destination of a message that enters without an answer, if it is no member: nobody
-    /// would hear that the stack refused it.
-    fn stranger(&self, line: QueueId, message: &Message) -> Option<Address> {
-        let to = message.dest().filter(|_| line == QueueId::Free)?;
+    /// Returns the destination of a `NO_FC` message if it is not in the view. Such a message is
+    /// admitted without a reply from the stack, so a refusal would otherwise go unnoticed.
+    fn non_member(&self, queue: QueueId, message: &Message) -> Option<Address> {
+        let to = message.dest().filter(|_| queue == QueueId::Free)?;
         (self.is_open() && !self.view().contains(to)).then_some(to)
     }
 
-    /// Sends if that is possible without waiting; otherwise gives the message back and says who
-    /// limits. A message larger than all credit there can be is taken when nothing else waits.
-    /// The first unicast to a member may be refused although there is credit: [`Channel::send`]
-    /// opens the way. It never waits for acknowledgements, even with the flag `RSVP`.
+    /// Sends a message if that is possible without waiting.
+    ///
+    /// A message that is larger than the maximum credit is accepted when no other message is
+    /// waiting. The first unicast to a member may be refused although credit is available; send
+    /// that one with [`Channel::send`]. This method never waits for acknowledgements, even with
+    /// [`Flags::RSVP`].
+    ///
+    /// # Errors
+    /// Returns [`TrySendError::NoCredits`], with the message and the limiting member, if the send
+    /// would have to wait. Returns [`TrySendError::Other`] if the message is refused.
     pub fn try_send(&self, message: Message) -> TrySend {
-        let (line, cost) = line_of(&message);
-        if let Some(stranger) = self.stranger(line, &message) {
-            return Err(SendError::NotMember(stranger).into());
+        let (queue, cost) = queue_of(&message);
+        if let Some(non_member) = self.non_member(queue, &message) {
+            return Err(SendError::NotMember(non_member).into());
         }
         if self.shared().is_outside() {
             return Err(match self.primary_status() {
@@ -104,24 +120,24 @@ impl Channel {
                 }
             });
         }
-        let back = message.clone();
+        let original = message.clone();
         let message = message.into_sent()?;
-        let (size, limit) = (bulk(&message) as u64, self.shared().largest.of(line) as u64);
+        let (size, limit) = (bulk(&message) as u64, self.shared().largest.of(queue) as u64);
         if size > limit {
             return Err(SendError::TooLarge { size, limit }.into());
         }
-        match self.shared().commands.attempt((line, cost), message, true) {
+        match self.shared().commands.attempt((queue, cost), message, true) {
             Attempt::Admitted => Ok(()),
             Attempt::Closed => Err(SendError::Closed.into()),
             Attempt::NoCredit(_, blocked_on) => {
-                if let Some(to) = back.dest().filter(|to| !self.view().contains(*to)) {
+                if let Some(to) = original.dest().filter(|to| !self.view().contains(*to)) {
                     return Err(SendError::NotMember(to).into());
                 }
-                Err(TrySendError::NoCredits { blocked_on, message: Box::new(back) })
+                Err(TrySendError::NoCredits { blocked_on, message: Box::new(original) })
             }
             Attempt::Crowded(_) => Err(TrySendError::NoCredits {
                 blocked_on: Some(self.address()),
-                message: Box::new(back),
+                message: Box::new(original),
             }),
         }
     }

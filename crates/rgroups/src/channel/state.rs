@@ -1,52 +1,62 @@
-//! Fetching the state of another member.
+//! The channel's methods for fetching another member's state.
 
 use super::Channel;
 use crate::{Address, State, StateError, StateReader};
 use std::time::Duration;
 
 impl Channel {
-    /// Asks `from` for its state, or, with `None`, the members in the order of the view until one
-    /// gives it: when one leaves or refuses, the next is asked. `Ok(None)`: there is nobody else, or
-    /// the provider has nothing to give.
+    /// Fetches the application state from another member (JGroups `JChannel.getState`).
     ///
-    /// The state and the [`Events`](crate::Events) fit together exactly: put the state in the place
-    /// of what you have when this returns, before you read the next event. From then on `Events`
-    /// has every ordered multicast that the state does not contain, and no other; until then it
-    /// gives no new ones. (An out-of-band multicast may be in both, where the provider is of JGroups or
-    /// has lacked an earlier message for all of BARRIER's `flush_timeout`.) Where
-    /// another task reads the events, let it also put the state in place, or use a
-    /// [`Receiver`](crate::Receiver), whose `set_state` is called at the right place.
+    /// If `from` is `None`, the members are tried in view order, moving on when one leaves or
+    /// refuses. Returns `Ok(None)` if there is no other member or the provider's state is absent.
+    /// For a state that is larger than memory, use [`Channel::fetch_state_stream`].
     ///
-    /// Ends with an error after `timeout`. With STATE_TRANSFER it never lasts longer than
-    /// BARRIER.max_close_time (60 s), because senders may have to wait meanwhile; with STATE and
-    /// STATE_SOCK it is that long at most without anything moving.
+    /// # Consistency with events
+    /// Replace the local state with the fetched one before reading the next event. From then on,
+    /// [`Events`](crate::Events) yields exactly the ordered multicasts that the state does not
+    /// contain. During the transfer it yields no new ones. An out-of-band multicast may appear in
+    /// both, if the provider is a JGroups member or was missing an earlier message for the whole of
+    /// BARRIER's `flush_timeout`.
     ///
-    /// A state that is larger than memory: [`Channel::fetch_state_stream`].
+    /// If another task reads the events, that task must also install the state. Alternatively use a
+    /// [`Receiver`](crate::Receiver), whose `set_state` is called at the correct position.
+    ///
+    /// # Errors
+    /// Returns [`StateError::TimedOut`] after `timeout`. `BARRIER.max_close_time` (default 60 s)
+    /// also applies, because senders may be blocked during the transfer. With STATE_TRANSFER it
+    /// limits the whole transfer; with STATE and STATE_SOCK it limits the time without progress.
+    /// See [`StateError`] for the other errors.
     ///
     /// # Cancel safety
-    /// Not cancel safe; use `timeout` instead. Dropping the future cancels a running transfer without
-    /// loss. If the state has already arrived, it is lost together with the multicasts that it
-    /// contains, and [`Event::StateDiscarded`](crate::Event::StateDiscarded) is raised.
+    /// This method is not cancel safe; use `timeout` instead. Dropping the future cancels a running
+    /// transfer without loss. If the state has already arrived, it is lost together with the
+    /// multicasts that it contains, and [`Event::StateDiscarded`](crate::Event::StateDiscarded) is
+    /// raised.
     pub async fn fetch_state(
         &self,
         from: Option<Address>,
         timeout: Duration,
     ) -> Result<Option<State>, StateError> {
-        StateReader::ask(self.shared(), from, timeout)?.whole().await
+        StateReader::request(self.shared(), from, timeout)?.whole().await
     }
 
-    /// As [`Channel::fetch_state`], piece by piece: with STATE or STATE_SOCK in the stack, a state
-    /// of any size needs little memory on both sides (with STATE_TRANSFER it comes in one piece).
-    /// When a provider leaves, refuses or says nothing more, the next one is asked, and the reader
-    /// says [`StatePart::Begins`] again.
+    /// Like [`Channel::fetch_state`], but returns the state as a stream of chunks.
     ///
-    /// What was said of the state and the events is true from when the reader says that there is
-    /// nothing more.
+    /// With STATE or STATE_SOCK, both sides need little memory for a state of any size. With
+    /// STATE_TRANSFER, the state arrives as one chunk. If a provider leaves, refuses or stops
+    /// responding, the next one is tried and the reader yields
+    /// [`StatePart::Begins`](crate::StatePart::Begins) again.
+    ///
+    /// The state is consistent with the events once [`StateReader::next`] returns `None`.
+    ///
+    /// # Errors
+    /// Returns [`StateError::Closed`] if the channel is closed. Transfer errors are returned by
+    /// [`StateReader::next`].
     pub fn fetch_state_stream(
         &self,
         from: Option<Address>,
         timeout: Duration,
     ) -> Result<StateReader, StateError> {
-        StateReader::ask(self.shared(), from, timeout)
+        StateReader::request(self.shared(), from, timeout)
     }
 }

@@ -1,7 +1,7 @@
-//! Sending and waiting until others have received (RSVP).
+//! Synchronous sends and flushes, which wait for acknowledgements (RSVP).
 
 use super::Channel;
-use super::send::line_of;
+use super::send::queue_of;
 use crate::types::error::{SendError, refusal};
 use crate::{Address, Message};
 use rgroups_core::stack::app;
@@ -12,13 +12,16 @@ use std::time::Duration;
 
 pub use rgroups_core::SyncLevel;
 
-/// What a synchronous send waits for.
+/// Options for [`Channel::send_and_wait`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckOptions {
-    /// What counts as received. Default: the application has consumed it.
+    /// The point at which a receiver acknowledges. Default: [`SyncLevel::OnDeliver`], when its
+    /// application has consumed the message.
     pub level: SyncLevel,
-    /// How long to wait, counted from the call; `None`: for ever (but never for members that leave,
-    /// nor beyond the closing of the channel). Default 10 s.
+    /// The timeout, measured from the start of the operation. Default: 10 s.
+    ///
+    /// `None` disables the timeout. The operation still stops waiting for members that leave, and
+    /// ends when the channel closes.
     pub timeout: Option<Duration>,
     /// Restricts a multicast to these members; an empty list sends nothing. Default `None`: all
     /// members. Has no effect on a unicast.
@@ -38,14 +41,15 @@ impl Default for AckOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SyncOutcome {
-    /// Members that acknowledged the message, and with it all earlier ones that it covers.
+    /// Members that acknowledged the message, and with it all earlier messages that it covers.
     pub acknowledged: Vec<Address>,
-    /// The subset of `acknowledged` that is known from stability, or from the reliable layer's
-    /// acknowledgement: JGroups members that did not answer because their stack has no RSVP.
+    /// The subset of `acknowledged` that was inferred from stability or from the reliable layer's
+    /// acknowledgement. These are JGroups members that did not respond because their stack has no
+    /// RSVP.
     pub by_stability: Vec<Address>,
     /// Members that left the view before they acknowledged. They may or may not have the message.
     pub left: Vec<Address>,
-    /// Members that had not answered when the wait ended.
+    /// Members that had not responded when the wait ended.
     pub missing: Vec<Address>,
     /// Members that dropped or failed to process the message, or an earlier one whose failure no
     /// outcome has reported yet: a callback returned an error or panicked,
@@ -53,22 +57,23 @@ pub struct SyncOutcome {
     /// unread. A flush also lists members that lack messages of a sender that was removed during
     /// it. Only at [`SyncLevel::OnDeliver`] and for a flush.
     pub failed: Vec<Address>,
-    /// Members that discard all messages because they have dropped their
-    /// [`Events`](crate::Events), as a pure sender does. This is not a failure. Only at
+    /// Members that discard all messages because they are send-only: they have dropped their
+    /// [`Events`](crate::Events) or ignore messages. This is not a failure. Only at
     /// [`SyncLevel::OnDeliver`] and for a flush.
     pub not_receiving: Vec<Address>,
-    /// Why the wait ended.
+    /// The reason why the wait ended.
     pub end: SyncEnd,
 }
 
 impl SyncOutcome {
-    /// Whether the wait ended with no member missing. Some may have left or failed.
+    /// Returns `true` if the wait ended with no member missing. Some may have left or failed.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.end == SyncEnd::Complete
     }
 
-    /// Whether every member that receives messages acknowledged: none is missing, failed or left.
+    /// Returns `true` if every member that receives messages acknowledged: none is missing, failed
+    /// or left.
     #[must_use]
     pub fn is_success(&self) -> bool {
         self.survivors_acknowledged() && self.left.is_empty()
@@ -82,38 +87,43 @@ impl SyncOutcome {
     }
 }
 
-/// Why a synchronous send ended.
+/// The reason why a synchronous send or flush ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SyncEnd {
-    /// Nobody is missing.
+    /// No member is missing.
     Complete,
-    /// The time was over. The message stays sent: sending it again may deliver it twice.
+    /// The timeout expired after the message was sent. Sending it again may deliver it twice.
     TimedOut,
     /// The channel was closed.
     Closed,
-    /// The time was over before flow control admitted the message: nothing was sent.
+    /// The timeout expired before flow control admitted the message. Nothing was sent.
     NotSent,
 }
 
 impl Channel {
-    /// Sends, and waits until every receiver has the message as `sync.level` says, or has left.
-    /// That somebody is missing is no error: the outcome lists who acknowledged and who did not.
+    /// Sends a message and waits until every receiver has acknowledged it at `sync.level` or has
+    /// left.
     ///
-    /// With the default level a receiver acknowledges when its application has consumed the
-    /// message, so waiting for a member that does not read its events waits for the timeout. Our own
-    /// copy counts as acknowledged once it is in our own [`Events`](crate::Events).
+    /// At the default level, a receiver acknowledges when its application has consumed the message,
+    /// so a member that does not read its events causes a timeout. The loopback message counts as
+    /// acknowledged once it is queued in this member's [`Events`](crate::Events).
+    ///
+    /// # Errors
+    /// Returns [`SendError::NoRsvp`] if the stack has no RSVP, or another [`SendError`] if the
+    /// message is refused as in [`Channel::send`]. Missing acknowledgements are not an error: the
+    /// [`SyncOutcome`] lists the result for each member.
     ///
     /// # Cancel safety
-    /// Dropping the future before the message was admitted withdraws it; afterwards it gives up
-    /// the wait only, and the message stays sent.
+    /// Dropping the future before the message is admitted withdraws the message. After that, it
+    /// only cancels the wait.
     pub async fn send_and_wait(
         &self,
         message: Message,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
         let commands = &self.shared().commands;
-        let (line, cost) = line_of(&message);
+        let (queue, cost) = queue_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);
         let message = message.into_sent()?;
         let op = commands.next_op();
@@ -128,7 +138,7 @@ impl Channel {
                 to: sync.to.map(|to| to.into_iter().map(|a| a.0).collect()),
             }),
         };
-        match commands.call(op, Command::Send(send), None, Some((line, cost))).await {
+        match commands.call(op, Command::Send(send), None, Some((queue, cost))).await {
             OpResult::Synced(o) => Ok(o.into()),
             OpResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
                 acknowledged: Vec::new(),
@@ -140,27 +150,31 @@ impl Channel {
                 end: SyncEnd::NotSent,
             }),
             OpResult::Refused(r) => Err(refusal(r)),
-            // Sent, and the stack has nothing that counts acknowledgements.
+            // The message was sent, but no layer collects acknowledgements.
             _ => Err(SendError::NoRsvp),
         }
     }
 
-    /// Waits until every member has delivered all multicasts that any member had sent when this was
-    /// called: its application has consumed them (this member's own need only be in its
-    /// [`Events`](crate::Events)). `None` waits for ever. Nobody is stopped from sending meanwhile,
-    /// and what is sent later is not waited for; nor are unicasts.
+    /// Waits until every member has consumed all multicasts that any member had sent when the flush
+    /// began. A `timeout` of `None` waits indefinitely.
     ///
-    /// Of a member that left before the call, it covers the multicasts that each member has received.
+    /// At this member, the messages only need to be queued in [`Events`](crate::Events). A flush
+    /// does not block senders, and does not cover later multicasts or any unicasts. For a sender
+    /// that left before the flush, it covers the multicasts that each member has received.
     ///
-    /// It costs four small messages for each other member. JGroups members cannot be asked: of theirs
-    /// it covers what some other member had received, and they are reported in `by_stability` when
-    /// STABLE says that they have everything, or as missing.
+    /// A flush costs four small messages per other member. JGroups members do not take part. Their
+    /// multicasts are covered as far as some other member had received them, and they are listed in
+    /// `by_stability` once STABLE shows that they have all messages, or else in `missing`.
     ///
-    /// Call it from a task that is not the reader of the events: two members that flush and do not
-    /// read wait for each other.
+    /// Do not call this from the task that reads events: two members that flush without reading
+    /// wait for each other.
+    ///
+    /// # Errors
+    /// Returns [`SendError::NoRsvp`] if the stack has no RSVP, and [`SendError::Closed`] if the
+    /// channel is closed. A timeout is reported in the [`SyncOutcome`].
     ///
     /// # Cancel safety
-    /// Dropping the future gives the wait up.
+    /// Dropping the future cancels the wait.
     pub async fn flush(&self, timeout: Option<Duration>) -> Result<SyncOutcome, SendError> {
         let shared = self.shared();
         let (op, deadline) = (shared.commands.next_op(), timeout.map(|t| shared.clock.now() + t));
@@ -185,7 +199,7 @@ impl From<app::SyncOutcome> for SyncOutcome {
             end: match o.end {
                 CoreEnd::Complete => SyncEnd::Complete,
                 CoreEnd::TimedOut => SyncEnd::TimedOut,
-                // Nobody is left to hear that a call was abandoned.
+                // An abandoned operation has no caller left to see the result.
                 CoreEnd::Closed | CoreEnd::Abandoned => SyncEnd::Closed,
             },
         }

@@ -1,7 +1,7 @@
-//! From elements to a stack plan: which protocols, with which values, and where each came from.
+//! Builds a stack plan from parsed elements, and records the origin of each value.
 
-use super::ignored_attributes::Fate;
-use super::names::Standing;
+use super::ignored_attributes::Handling;
+use super::names::Resolution;
 use super::property::{Properties, Unclosed};
 use super::source::{Attribute, Element, Form, Session, Span, Text};
 use super::{bind_rule, ignored_attributes, names, nested, property, units};
@@ -11,9 +11,10 @@ use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What files start from where JGroups' protocols have other defaults than ours, and a file that
-/// says nothing means those. Ours that are better without being visible to others stay.
-const DEFAULTS_OF_JGROUPS: [(&str, &str, &str); 5] = [
+/// JGroups defaults that differ from those of rgroups. A file that omits one of these attributes
+/// gets the JGroups default. rgroups keeps its own default where that is better and not observable
+/// by other members.
+const JGROUPS_DEFAULTS: [(&str, &str, &str); 5] = [
     ("UDP", "mcast_port", "7600"),
     ("TCP", "sock_conn_timeout", "2s"),
     ("TCPPING", "port_range", "1"),
@@ -21,7 +22,7 @@ const DEFAULTS_OF_JGROUPS: [(&str, &str, &str); 5] = [
     ("STABLE", "max_bytes", "2M"),
 ];
 
-/// Properties that set an attribute which the file does not give.
+/// Properties that set an attribute without being referenced, as (property, protocol, attribute).
 const SYSTEM_PROPERTIES: [(&str, &str, &str); 16] = [
     ("jgroups.bind_addr", "UDP", "bind_addr"),
     ("jgroups.bind_addr", "TCP", "bind_addr"),
@@ -41,34 +42,35 @@ const SYSTEM_PROPERTIES: [(&str, &str, &str); 16] = [
     ("jgroups.mping.ip_ttl", "MPING", "ip_ttl"),
 ];
 
-/// A stack with the places of its parts.
+/// A stack plan with the source locations of its protocols and attributes.
 #[derive(Debug, Default)]
 pub(super) struct Assembly {
     pub(super) plan: StackPlan,
-    /// Where values came from, by protocol and attribute.
+    /// The origin of each value, by protocol and attribute.
     pub(super) origins: BTreeMap<(String, String), String>,
-    /// Where protocols are, in the order of the file.
+    /// The location of each protocol, in file order.
     pub(super) places: Vec<(&'static str, Span)>,
-    /// Where attributes are.
+    /// The location of each explicitly set value.
     pub(super) given: BTreeMap<(&'static str, String), Span>,
-    /// Whether a protocol of the file is not in the plan although it has an effect.
+    /// Whether a protocol that the file requires is missing from the plan because of an earlier
+    /// error.
     pub(super) incomplete: bool,
 }
 
-/// Puts a plan together.
+/// The builder of an [`Assembly`].
 pub(super) struct Assembler<'a> {
     pub(super) session: &'a mut Session,
     pub(super) properties: &'a Properties,
     registry: &'a Registry,
     pub(super) out: Assembly,
-    /// Properties that were asked for.
-    pub(super) asked: BTreeSet<String>,
+    /// The properties referenced so far.
+    pub(super) referenced: BTreeSet<String>,
 }
 
-/// A value with what it stands for.
+/// An attribute value after property substitution.
 struct Value {
     text: String,
-    /// Where pieces of it came from.
+    /// The origins of the substituted properties.
     from: Vec<String>,
 }
 
@@ -78,28 +80,34 @@ impl<'a> Assembler<'a> {
         properties: &'a Properties,
         registry: &'a Registry,
     ) -> Self {
-        Self { session, properties, registry, out: Assembly::default(), asked: BTreeSet::new() }
+        Self {
+            session,
+            properties,
+            registry,
+            out: Assembly::default(),
+            referenced: BTreeSet::new(),
+        }
     }
 
-    /// Goes on with a stack that is there.
+    /// Continues from an existing assembly.
     pub(super) fn onto(mut self, out: Assembly) -> Self {
         self.out = out;
         self
     }
 
-    /// One protocol of a file.
+    /// Adds one protocol element to the plan.
     pub(super) fn protocol(&mut self, e: &Element) {
         let (written, at) = (&e.name.text, e.name.at);
-        match names::standing(self.registry, written) {
-            Standing::Here(config) => self.add(config, e),
-            Standing::As { config, why } => {
-                let message = format!("{written} is taken as {}: {why}", config.name());
+        match names::resolve(self.registry, written) {
+            Resolution::Implemented(config) => self.add(config, e),
+            Resolution::Alias { config, why } => {
+                let message = format!("{written} is replaced by {}: {why}", config.name());
                 self.session.note("RG0112", at, message);
                 self.add(config, e);
             }
-            Standing::FlowControl => {
-                let message = "FC was divided in two: MFC (multicasts) and UFC (unicasts) get its \
-                               settings";
+            Resolution::FlowControl => {
+                let message = "FC is replaced by MFC (multicast) and UFC (unicast), which both \
+                               use its attributes";
                 self.session.note("RG0112", at, message);
                 for name in ["MFC", "UFC"] {
                     if let Some(config) = Registry::default().get(name) {
@@ -107,24 +115,24 @@ impl<'a> Assembler<'a> {
                     }
                 }
             }
-            Standing::Passive { why } => {
-                let message = format!("{written} has no effect here: it {why}");
+            Resolution::Passive { why } => {
+                let message = format!("{written} is ignored: it {why}");
                 self.session.note("RG0112", at, message);
             }
-            Standing::NotYet { instead } => {
+            Resolution::Unimplemented { instead } => {
                 self.out.incomplete = true;
-                let message = format!("{} does not exist here yet", names::plain(written));
+                let message = format!("{} is not implemented in rgroups", names::plain(written));
                 let finding = self.session.error("RG0105", at, message);
                 if let Some(other) = instead {
                     finding.help.push(format!(
-                        "{other} serves the same purpose with other messages: all members of a \
-                         cluster must use the same one"
+                        "use {other} instead, on all members of the cluster: it has the same \
+                         purpose but a different wire format"
                     ));
                 }
-                finding.help.push("all protocols: rgroups config protocols".into());
+                finding.help.push("list the protocols with `rgroups config protocols`".into());
                 nested::check(self.session, e);
             }
-            Standing::Unknown { nearest } => {
+            Resolution::Unknown { nearest } => {
                 self.out.incomplete = true;
                 let finding =
                     self.session.error("RG0100", at, format!("unknown protocol <{written}>"));
@@ -132,33 +140,33 @@ impl<'a> Assembler<'a> {
                 if let Some(n) = nearest {
                     finding.label = format!("did you mean {n}?");
                 }
-                finding.help.push("all protocols: rgroups config protocols".into());
+                finding.help.push("list the protocols with `rgroups config protocols`".into());
             }
         }
     }
 
     fn add(&mut self, config: ProtocolConfig, e: &Element) {
         let name = config.name();
-        let mut config = with_defaults_of_jgroups(config);
+        let mut config = with_jgroups_defaults(config);
         for attribute in &e.attributes {
             self.attribute(&mut config, e.name.text.as_str(), attribute);
         }
         if let Some(child) = e.children.first() {
-            let message = format!("<{}> inside of <{}> is ignored", child.name.text, e.name.text);
+            let message = format!("<{}> inside <{}> is ignored", child.name.text, e.name.text);
             self.session.warn("RG0115", child.name.at, message);
         }
         self.out.places.push((name, e.name.at));
         self.out.plan.protocols.push(config);
     }
 
-    /// One attribute of a protocol of the plan, such as one of the command line.
+    /// Overrides one attribute of a protocol that is already in the plan.
     pub(super) fn set(&mut self, protocol: &Text, attribute: &Attribute) {
         let name = names::plain(&protocol.text);
         let index =
             self.out.plan.protocols.iter().position(|p| p.name().eq_ignore_ascii_case(name));
         let Some(i) = index else {
             if name.eq_ignore_ascii_case("ADMISSION") {
-                return self.set_entry(attribute);
+                return self.set_admission(attribute);
             }
             let names = self.out.plan.protocols.iter().map(ProtocolConfig::name);
             let near = nearest(name, names);
@@ -175,9 +183,9 @@ impl<'a> Assembler<'a> {
         self.out.plan.protocols[i] = config;
     }
 
-    fn set_entry(&mut self, attribute: &Attribute) {
-        if let Err(e) = self.out.plan.set("ADMISSION", &attribute.name.text, &attribute.value.text)
-        {
+    fn set_admission(&mut self, attribute: &Attribute) {
+        let Some(value) = self.value("ADMISSION", attribute) else { return };
+        if let Err(e) = self.out.plan.set("ADMISSION", &attribute.name.text, &value.text) {
             self.session.error("RG0101", attribute.name.at, e.to_string());
         }
     }
@@ -188,7 +196,7 @@ impl<'a> Assembler<'a> {
         let settings = &mut **config;
         let name = ignored_attributes::renamed(&attribute.name.text);
         let Some(value) = self.value(written, attribute) else { return };
-        // Diagnostics are a component of the transport, with settings of their own.
+        // The `diag.*` attributes are written on the transport but stored separately.
         let diag = name.strip_prefix(DIAG_PREFIX).filter(|_| is_transport);
         let diag = diag.and_then(|n| self.out.plan.diag.list().iter().find(|a| a.name == n));
         let Some(info) = diag.or_else(|| settings.list().iter().find(|a| a.name == name)) else {
@@ -196,9 +204,9 @@ impl<'a> Assembler<'a> {
             let diag: Vec<String> = diag.map(|a| format!("{DIAG_PREFIX}{}", a.name)).collect();
             let own = settings.list().iter().map(|a| a.name);
             let known: Vec<&str> = own.chain(diag.iter().map(String::as_str)).collect();
-            return self.idle(protocol, written, attribute, &value, &known);
+            return self.report_unimplemented(protocol, written, attribute, &value, &known);
         };
-        let Some(text) = self.meaning(protocol, info, &attribute.value, &value) else { return };
+        let Some(text) = self.normalized(protocol, info, &attribute.value, &value) else { return };
         let key = (protocol.to_owned(), name.to_owned());
         let set = match diag {
             Some(info) => self.out.plan.diag.set(info.name, &text),
@@ -213,28 +221,27 @@ impl<'a> Assembler<'a> {
         self.out.given.insert((protocol, name.to_owned()), attribute.value.at);
     }
 
-    /// The value with its properties replaced; none if nothing is left of it, which leaves the
-    /// default, as in JGroups.
+    /// Substitutes the properties in a value. Returns `None` on an error, or if the substitution
+    /// yields an empty string; the attribute then keeps its default, as in JGroups.
     fn value(&mut self, written: &str, attribute: &Attribute) -> Option<Value> {
         let raw = &attribute.value;
-        self.asked.extend(property::names(&raw.text));
+        self.referenced.extend(property::names(&raw.text));
         let expanded = match self.properties.expand(&raw.text) {
             Ok(e) => e,
             Err(Unclosed) => {
-                let message =
-                    format!("\"${{\" without \"}}\" in the value of {}", attribute.name.text);
-                self.session.error("RG0107", raw.at, message).label = "needs a }".into();
+                let message = format!("unclosed \"${{\" in the value of {}", attribute.name.text);
+                self.session.error("RG0107", raw.at, message).label = "missing }".into();
                 return None;
             }
         };
         for names in &expanded.missing {
             let message = format!(
-                "${{{names}}} has no value and no default: {written}.{} keeps its default",
+                "${{{names}}} is undefined and has no default, so {written}.{} keeps its default",
                 attribute.name.text
             );
             let finding = self.session.warn("RG0107", raw.at, message);
             finding.help.push(format!(
-                "define it: -D {}=…, or write ${{{names}:default}}",
+                "define it with -D {}=…, or write ${{{names}:default}}",
                 names.split(',').next().unwrap_or(names)
             ));
         }
@@ -244,8 +251,8 @@ impl<'a> Assembler<'a> {
         Some(Value { text: expanded.text, from: expanded.from })
     }
 
-    /// The value as the configuration reads it.
-    fn meaning(
+    /// Converts a value to the text that the protocol's attribute parser expects.
+    fn normalized(
         &mut self,
         protocol: &'static str,
         info: &AttrInfo,
@@ -278,15 +285,15 @@ impl<'a> Assembler<'a> {
         match self.session.sources[written.at.source].form {
             Form::Toml | Form::Define => Some(text.to_owned()),
             Form::Xml => {
-                let Some(meaning) = units::as_jgroups(info.kind, text) else {
+                let Some(normalized) = units::as_jgroups(info.kind, text) else {
                     self.bad_value(protocol, written, info.name, value, info.kind);
                     return None;
                 };
-                if let Some(oddity) = meaning.oddity {
-                    let finding = self.session.warn("RG0110", written.at, oddity.message);
-                    finding.help.push(oddity.help);
+                if let Some(quirk) = normalized.quirk {
+                    let finding = self.session.warn("RG0110", written.at, quirk.message);
+                    finding.help.push(quirk.help);
                 }
-                Some(meaning.text)
+                Some(normalized.text)
             }
         }
     }
@@ -299,15 +306,16 @@ impl<'a> Assembler<'a> {
         value: &Value,
         expected: &str,
     ) {
-        let message = format!("{protocol}.{attribute}={:?}: expected {expected}", value.text);
+        let message =
+            format!("invalid value {protocol}.{attribute}={:?}: expected {expected}", value.text);
         let finding = self.session.error("RG0102", at.at, message);
         if !value.from.is_empty() {
             finding.help.push(format!("the value came from {}", value.from.join(" and ")));
         }
     }
 
-    /// An attribute that the protocol's configuration does not have.
-    fn idle(
+    /// Reports an attribute that the protocol does not implement.
+    fn report_unimplemented(
         &mut self,
         protocol: &str,
         written: &str,
@@ -316,7 +324,7 @@ impl<'a> Assembler<'a> {
         known: &[&str],
     ) {
         let (name, at) = (attribute.name.text.as_str(), attribute.name.at);
-        let what = format!("{written}.{name}");
+        let qualified_name = format!("{written}.{name}");
         let Some(i) = ignored_attributes::find(protocol, name) else {
             let mut names: Vec<&str> = ignored_attributes::names(protocol).collect();
             names.extend(known);
@@ -329,46 +337,51 @@ impl<'a> Assembler<'a> {
             }
             finding
                 .help
-                .push(format!("all attributes of {protocol}: rgroups config explain {protocol}"));
+                .push(format!("list the attributes with `rgroups config explain {protocol}`"));
             return;
         };
-        let asks = |nothing: &str| !value.text.trim().eq_ignore_ascii_case(nothing);
-        match i.fate {
-            Fate::Meaningless => {
-                let message = format!("{what} has no meaning here: {}", i.why);
+        let differs_from = |neutral: &str| !value.text.trim().eq_ignore_ascii_case(neutral);
+        match i.handling {
+            Handling::NotApplicable => {
+                let message = format!("{qualified_name} is ignored: {}", i.why);
                 self.session.note("RG0111", at, message);
             }
-            Fate::Obsolete => {
-                let message = format!("{what} is obsolete and ignored: {}", i.why);
+            Handling::Obsolete => {
+                let message = format!("{qualified_name} is obsolete and ignored: {}", i.why);
                 self.session.warn("RG0113", at, message);
             }
-            Fate::Wanting(nothing) if asks(nothing) => {
-                let message = format!("{what}={:?} has no effect here yet: {}", value.text, i.why);
+            Handling::Unimplemented(neutral) if differs_from(neutral) => {
+                let message = format!(
+                    "{qualified_name}={:?} is not implemented and is ignored: {}",
+                    value.text, i.why
+                );
                 self.session.warn("RG0114", at, message);
             }
-            Fate::Refused(nothing) if asks(nothing) => {
-                let message = format!("{what}={:?} cannot be done here: {}", value.text, i.why);
+            Handling::Rejected(neutral) if differs_from(neutral) => {
+                let message =
+                    format!("{qualified_name}={:?} is not supported: {}", value.text, i.why);
                 let finding = self.session.error("RG0114", at, message);
-                finding.help.push("remove it, if the other members do without it too".into());
+                finding.help.push("remove the attribute, unless other members depend on it".into());
             }
-            Fate::Wanting(_) | Fate::Refused(_) => {
-                let message = format!("{what} is as it is here in any case: {}", i.why);
+            Handling::Unimplemented(_) | Handling::Rejected(_) => {
+                let message = format!("{qualified_name} is redundant: {}", i.why);
                 self.session.note("RG0111", at, message);
             }
         }
     }
 
-    /// Properties that stand for an attribute of their own.
+    /// Applies [`SYSTEM_PROPERTIES`].
     pub(super) fn system_properties(&mut self) {
         for (property, protocol, attribute) in SYSTEM_PROPERTIES {
             let has = self.out.plan.get(protocol, attribute).is_ok();
             let given = self.out.given.contains_key(&(protocol, attribute.to_owned()));
-            // JGroups yields to the file, except for the address: the files that it ships give one,
-            // and `-Djgroups.bind_addr` is what everybody starts them with.
+            // As in JGroups, the file takes precedence. The exception is the bind address: the
+            // files shipped with JGroups set one, and users routinely override it with
+            // `-Djgroups.bind_addr`.
             if !has || (given && attribute != "bind_addr") {
                 continue;
             }
-            self.asked.insert(property.to_owned());
+            self.referenced.insert(property.to_owned());
             let Some((value, from)) = self.properties.get(property) else { continue };
             let source = self.session.add(super::source::Source {
                 name: from,
@@ -383,7 +396,8 @@ impl<'a> Assembler<'a> {
         }
     }
 
-    /// Settings of ours that follow from others, as in the presets, unless they were given.
+    /// Derives rgroups-specific attributes from other attributes, as the presets do, unless they
+    /// were set explicitly.
     pub(super) fn derive(&mut self) {
         let plan = &self.out.plan;
         let get = |p: &str, a: &str| plan.get(p, a).ok();
@@ -408,7 +422,7 @@ impl<'a> Assembler<'a> {
         for (protocol, attribute, value) in derived {
             let given = self.out.given.contains_key(&(protocol, attribute.to_owned()));
             if !given && self.out.plan.get(protocol, attribute).is_ok() {
-                // The values come from attributes of the same kinds.
+                // Cannot fail: each value comes from an attribute of the same kind.
                 let _ = self.out.plan.set(protocol, attribute, &value);
                 let key = (protocol.to_owned(), attribute.to_owned());
                 self.out.origins.insert(key, "derived".to_owned());
@@ -417,12 +431,12 @@ impl<'a> Assembler<'a> {
     }
 }
 
-/// What a file starts from.
-pub(super) fn with_defaults_of_jgroups(mut config: ProtocolConfig) -> ProtocolConfig {
+/// Applies [`JGROUPS_DEFAULTS`] to a protocol.
+pub(super) fn with_jgroups_defaults(mut config: ProtocolConfig) -> ProtocolConfig {
     let name = config.name();
-    for (protocol, attribute, value) in DEFAULTS_OF_JGROUPS {
+    for (protocol, attribute, value) in JGROUPS_DEFAULTS {
         if protocol == name {
-            // Names and values of the table are tested against the protocols.
+            // Cannot fail: a test checks the table against the protocols.
             let _ = config.set(attribute, value);
         }
     }
@@ -443,8 +457,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tables_name_attributes_that_exist() {
-        for (protocol, attribute, value) in DEFAULTS_OF_JGROUPS {
+    fn jgroups_defaults_name_valid_attributes() {
+        for (protocol, attribute, value) in JGROUPS_DEFAULTS {
             let mut config = Registry::default().get(protocol).expect("exists");
             config.set(attribute, value).expect(attribute);
         }

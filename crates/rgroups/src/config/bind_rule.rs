@@ -1,30 +1,30 @@
-//! Rules for the address to bind to, as text: only their form is checked here; which address they
-//! mean is found out when a member binds.
+//! Syntax check of `bind_addr` rules. The rules are resolved to an address later, when a member
+//! binds its sockets.
 
 use rgroups_core::types::attributes::nearest;
 use std::net::IpAddr;
 
-/// Words that stand for the first address of a kind.
-const KINDS: [&str; 6] =
+/// Keywords that select the first address of a scope.
+const SCOPES: [&str; 6] =
     ["global", "site_local", "link_local", "non_loopback", "loopback", "localhost"];
 
-/// What a pattern may be matched against.
+/// Prefixes of the rules that match a regular expression.
 const PATTERNS: [&str; 3] = ["match-interface:", "match-address:", "match-host:"];
 
-/// Whether every rule of a list has the form of one; else what is expected.
+/// Checks the syntax of a comma-separated list of rules. The error describes the expected input.
 pub(super) fn check(list: &str) -> Result<(), String> {
     let mut rules = list.split(',').map(str::trim).filter(|r| !r.is_empty()).peekable();
     if rules.peek().is_none() {
         return Err("an address or a rule, such as match-interface:eth0".to_owned());
     }
-    rules.try_for_each(one)
+    rules.try_for_each(check_rule)
 }
 
-fn one(rule: &str) -> Result<(), String> {
+fn check_rule(rule: &str) -> Result<(), String> {
     let lower = rule.to_ascii_lowercase();
-    // A literal may have a scope, as in fe80::1%eth0.
+    // An IPv6 literal may carry a zone, as in `fe80::1%eth0`.
     let literal = rule.split('%').next().unwrap_or(rule);
-    if literal.parse::<IpAddr>().is_ok() || KINDS.contains(&lower.as_str()) {
+    if literal.parse::<IpAddr>().is_ok() || SCOPES.contains(&lower.as_str()) {
         return Ok(());
     }
     if let Some((pattern, rest)) = lower.split_once(':') {
@@ -33,13 +33,13 @@ fn one(rule: &str) -> Result<(), String> {
             return Ok(());
         }
         return Err(match nearest(&pattern, PATTERNS.into_iter()) {
-            Some(n) if rest.is_empty() => format!("something behind {n}"),
+            Some(n) if rest.is_empty() => format!("a regular expression after {n}"),
             Some(n) => format!("a rule; did you mean {n}…?"),
             None => format!("an address or a rule ({}…)", PATTERNS.join("…, ")),
         });
     }
-    // Names of interfaces and hosts.
-    match nearest(&lower, KINDS.into_iter()) {
+    // Anything else is an interface or host name, unless it looks like a misspelled keyword.
+    match nearest(&lower, SCOPES.into_iter()) {
         Some(n) if !rule.contains('.') => Err(format!("an address or a rule; did you mean {n}?")),
         Some(_) | None => Ok(()),
     }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_of_rules_are_those_of_jgroups() {
+    fn accepts_jgroups_bind_rule_syntax() {
         for good in [
             "match-interface:eth2,match-interface:eth0,site_local,loopback",
             "SITE_LOCAL",

@@ -1,4 +1,5 @@
-//! What does not fit together, with the places of what is concerned.
+//! Checks protocols and attributes against each other, and reports conflicts at their source
+//! locations.
 
 use super::assemble::Assembly;
 use super::source::{Session, Span};
@@ -7,29 +8,31 @@ use rgroups_core::Facility;
 use rgroups_core::plan::{PlanProblem, ProtocolConfig, Registry};
 use std::collections::BTreeMap;
 
-/// Checks the whole stack.
-pub(super) fn check(session: &mut Session, made: &Assembly) {
-    let problems = made.plan.validate();
+/// Validates the whole stack.
+pub(super) fn check(session: &mut Session, assembly: &Assembly) {
+    let problems = assembly.plan.validate();
     let mut missing: BTreeMap<Facility, Vec<(&'static str, bool)>> = BTreeMap::new();
     for problem in &problems {
         if let PlanProblem::Missing { protocol, service, below } = problem {
             missing.entry(*service).or_default().push((protocol, *below));
-        } else if !follows(made, problem, &problems) {
-            report(session, made, problem);
+        } else if !is_consequence(assembly, problem, &problems) {
+            report(session, assembly, problem);
         }
     }
-    for (service, needy) in missing {
-        // Without any transport there is one report of that.
-        let told = service == Facility::Transport && made.plan.transport().is_none();
-        if !told && !made.incomplete {
-            lacking(session, made, service, &needy);
+    for (service, dependents) in missing {
+        // A missing transport has its own diagnostic.
+        let already_reported =
+            service == Facility::Transport && assembly.plan.transport().is_none();
+        if !already_reported && !assembly.incomplete {
+            report_missing(session, assembly, service, &dependents);
         }
     }
 }
 
-/// Whether a problem is only the consequence of another one.
-fn follows(made: &Assembly, problem: &PlanProblem, all: &[PlanProblem]) -> bool {
-    let is_transport = |name: &str| made.plan.find(name).is_some_and(|p| p.transport().is_some());
+/// Returns whether `problem` is only a consequence of another problem in `all`.
+fn is_consequence(assembly: &Assembly, problem: &PlanProblem, all: &[PlanProblem]) -> bool {
+    let is_transport =
+        |name: &str| assembly.plan.find(name).is_some_and(|p| p.transport().is_some());
     match problem {
         PlanProblem::SameHeaderId { first, second, .. } => all.iter().any(|p| {
             matches!(p, PlanProblem::Rivals { first: f, second: s, .. } if f == first && s == second)
@@ -41,125 +44,155 @@ fn follows(made: &Assembly, problem: &PlanProblem, all: &[PlanProblem]) -> bool 
     }
 }
 
-fn lacking(session: &mut Session, made: &Assembly, service: Facility, needy: &[(&str, bool)]) {
-    let Some((protocol, below)) = needy.first() else { return };
+fn report_missing(
+    session: &mut Session,
+    assembly: &Assembly,
+    service: Facility,
+    dependents: &[(&str, bool)],
+) {
+    let Some((protocol, below)) = dependents.first() else { return };
     let side = if *below { "below" } else { "above" };
-    let message = format!("{protocol} needs {} {side} it", words(service));
-    let others: Vec<&str> = needy[1..].iter().map(|(p, _)| *p).collect();
-    let finding = at(session, place(made, protocol), "RG0104", message, None);
+    let message = format!("{protocol} requires {} {side} it in the stack", describe(service));
+    let others: Vec<&str> = dependents[1..].iter().map(|(p, _)| *p).collect();
+    let finding = error_at(session, location(assembly, protocol), "RG0104", message, None);
     if !others.is_empty() {
-        finding.label = format!("and so do {}", others.join(", "));
+        finding.label = format!("also required by {}", others.join(", "));
     }
-    let offers = providers(service).join(" or ");
-    finding.help.push(format!("add {offers} {} <{protocol}>", line_side(*below)));
+    let provides = providers(service).join(" or ");
+    finding.help.push(format!("add {provides} {} <{protocol}>", line_side(*below)));
 }
 
-fn report(session: &mut Session, made: &Assembly, problem: &PlanProblem) {
+fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
     match problem {
-        PlanProblem::NoTransport => no_transport(session, made),
+        PlanProblem::NoTransport => no_transport(session, assembly),
         PlanProblem::Duplicate { protocol } => {
-            let mut places = made.places.iter().filter(|(n, _)| n == protocol).map(|(_, s)| *s);
+            let mut places = assembly.places.iter().filter(|(n, _)| n == protocol).map(|(_, s)| *s);
             let (first, second) = (places.next(), places.next());
             let message = problem.to_string();
-            at(session, second.or(first), "RG0104", message, first.map(|f| (*protocol, f)))
+            error_at(session, second.or(first), "RG0104", message, first.map(|f| (*protocol, f)))
                 .help
                 .push("remove one of them".into());
         }
         PlanProblem::Rivals { service, first, second } => {
-            let message = format!("{first} and {second} both provide {}", words(*service));
-            at(session, place(made, second), "RG0104", message, beside(made, first))
-                .help
-                .push("remove one of them".into());
+            let message = format!("{first} and {second} both provide {}", describe(*service));
+            error_at(
+                session,
+                location(assembly, second),
+                "RG0104",
+                message,
+                beside(assembly, first),
+            )
+            .help
+            .push("remove one of them".into());
         }
         PlanProblem::SameHeaderId { first, second, .. } => {
-            at(session, place(made, second), "RG0104", problem.to_string(), beside(made, first));
+            error_at(
+                session,
+                location(assembly, second),
+                "RG0104",
+                problem.to_string(),
+                beside(assembly, first),
+            );
         }
         PlanProblem::WrongOrder { protocol, other, below } => {
             let side = if *below { "below" } else { "above" };
-            let message = format!("protocol order: {other} must be {side} {protocol}");
-            at(session, place(made, other), "RG0104", message, beside(made, protocol)).help.push(
-                format!(
-                    "the lowest protocol comes first: <{other}> belongs {} <{protocol}>",
-                    line_side(*below)
-                ),
-            );
+            let message = format!("wrong protocol order: {other} must be {side} {protocol}");
+            error_at(
+                session,
+                location(assembly, other),
+                "RG0104",
+                message,
+                beside(assembly, protocol),
+            )
+            .help
+            .push(format!(
+                "protocols are listed from the bottom up: move <{other}> {} <{protocol}>",
+                line_side(*below)
+            ));
         }
-        PlanProblem::BadSetting { what } => settings(session, made, what, true),
-        PlanProblem::Doubtful { what } => settings(session, made, what, false),
+        PlanProblem::BadSetting { what } => report_setting(session, assembly, what, true),
+        PlanProblem::Doubtful { what } => report_setting(session, assembly, what, false),
         other => {
-            at(session, None, "RG0104", other.to_string(), None);
+            error_at(session, None, "RG0104", other.to_string(), None);
         }
     }
 }
 
-/// Where in the file a protocol stands that is below or above another one in the stack.
+/// Maps a position in the stack (below or above) to a position in the file.
 fn line_side(below: bool) -> &'static str {
-    if below { "in front of" } else { "behind" }
+    if below { "before" } else { "after" }
 }
 
-fn no_transport(session: &mut Session, made: &Assembly) {
-    let transport = made.plan.protocols.iter().find(|p| p.transport().is_some());
-    let first = made.places.first().copied();
-    if made.incomplete && transport.is_none() {
+fn no_transport(session: &mut Session, assembly: &Assembly) {
+    let transport = assembly.plan.protocols.iter().find(|p| p.transport().is_some());
+    let first = assembly.places.first().copied();
+    if assembly.incomplete && transport.is_none() {
         return;
     }
-    let message = "the lowest protocol must be a transport";
+    let message = "the first protocol must be a transport";
     match (transport, first) {
         (Some(t), Some((other, _))) => {
-            at(session, place(made, t.name()), "RG0104", message.into(), beside(made, other))
-                .help
-                .push(format!("the lowest protocol comes first: move <{}> to the top", t.name()));
+            error_at(
+                session,
+                location(assembly, t.name()),
+                "RG0104",
+                message.into(),
+                beside(assembly, other),
+            )
+            .help
+            .push(format!("move <{}> before all other protocols", t.name()));
         }
         (_, first) => {
-            at(session, first.map(|(_, s)| s), "RG0104", message.into(), None)
+            error_at(session, first.map(|(_, s)| s), "RG0104", message.into(), None)
                 .help
-                .push("add <UDP/> or <TCP/> at the top".into());
+                .push("add <UDP/> or <TCP/> before all other protocols".into());
         }
     }
 }
 
-/// An error at a place, which may be unknown.
-fn at<'a>(
+/// Reports an error at an optional location, with a reference to a related location.
+fn error_at<'a>(
     session: &'a mut Session,
-    place: Option<Span>,
+    location: Option<Span>,
     code: &'static str,
     message: String,
     other: Option<(&str, Span)>,
 ) -> &'a mut Diagnostic {
-    let beside = match (place, other) {
+    let beside = match (location, other) {
         (Some(p), Some((name, o))) => session.beside(name, o, p),
         _ => String::new(),
     };
-    let finding = session.report(Severity::Error, code, place, message);
+    let finding = session.report(Severity::Error, code, location, message);
     finding.beside = beside;
     finding
 }
 
-fn place(made: &Assembly, protocol: &str) -> Option<Span> {
-    made.places.iter().find(|(n, _)| *n == protocol).map(|(_, s)| *s)
+fn location(assembly: &Assembly, protocol: &str) -> Option<Span> {
+    assembly.places.iter().find(|(n, _)| *n == protocol).map(|(_, s)| *s)
 }
 
-fn beside<'a>(made: &Assembly, protocol: &'a str) -> Option<(&'a str, Span)> {
-    place(made, protocol).map(|s| (protocol, s))
+fn beside<'a>(assembly: &Assembly, protocol: &'a str) -> Option<(&'a str, Span)> {
+    location(assembly, protocol).map(|s| (protocol, s))
 }
 
-/// A sentence about values: it names them as PROTOCOL.attribute, which is where they are.
-fn settings(session: &mut Session, made: &Assembly, what: &str, is_error: bool) {
+/// Reports a problem with attribute values. The location is found by scanning the message for
+/// `PROTOCOL.attribute` names.
+fn report_setting(session: &mut Session, assembly: &Assembly, message: &str, is_error: bool) {
     let mut named: Vec<(String, Span)> = Vec::new();
-    for word in what.split(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))) {
+    for word in message.split(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))) {
         let Some((protocol, attribute)) = word.trim_matches('.').split_once('.') else { continue };
-        let mut given = made.given.iter();
+        let mut given = assembly.given.iter();
         if let Some((_, span)) = given.find(|((p, a), _)| *p == protocol && a == attribute) {
             named.push((format!("{protocol}.{attribute}"), *span));
         }
     }
-    if made.incomplete && named.is_empty() && !is_error {
+    if assembly.incomplete && named.is_empty() && !is_error {
         return;
     }
-    // Without a value in the file it is a default that does not fit: the protocol is the place.
+    // If the file sets none of the attributes, a default conflicts, so point at the protocol.
     let by_protocol = || {
-        let mut words = what.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
-        words.find_map(|w| place(made, w))
+        let mut words = message.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
+        words.find_map(|w| location(assembly, w))
     };
     let first = named.first().map(|(_, s)| *s).or_else(by_protocol);
     let beside = match (named.first(), named.get(1)) {
@@ -167,48 +200,48 @@ fn settings(session: &mut Session, made: &Assembly, what: &str, is_error: bool) 
         _ => String::new(),
     };
     let severity = if is_error { Severity::Error } else { Severity::Warning };
-    let finding = session.report(severity, "RG0109", first, what.to_owned());
+    let finding = session.report(severity, "RG0109", first, message.to_owned());
     finding.beside = beside;
     if let [(a, _), (b, _)] = &named[..] {
-        if what.contains(" is below ") {
+        if message.contains(" is below ") {
             finding.help.push(format!("raise {a} or lower {b}"));
-        } else if what.contains(" is not below ") {
+        } else if message.contains(" is not below ") {
             finding.help.push(format!("lower {a} or raise {b}"));
         }
     }
-    if what.contains(".bind_addr=") {
-        finding.help.push("for example site_local, match-interface:eth0 or loopback".into());
+    if message.contains(".bind_addr=") {
+        finding.help.push("use a rule such as site_local, match-interface:eth0 or loopback".into());
     }
 }
 
-/// Which protocols offer a service.
+/// Returns the protocols that provide `service`.
 fn providers(service: Facility) -> Vec<&'static str> {
     let all = Registry::default();
-    let offers = |p: &&ProtocolConfig| p.build().spec().provides.contains(&service);
-    all.iter().filter(offers).map(ProtocolConfig::name).collect()
+    let provides = |p: &&ProtocolConfig| p.build().spec().provides.contains(&service);
+    all.iter().filter(provides).map(ProtocolConfig::name).collect()
 }
 
-fn words(service: Facility) -> String {
+fn describe(service: Facility) -> String {
     let name = match service {
         Facility::Transport => "a transport",
         Facility::Discovery => "discovery",
-        Facility::MergeDetection => "detection of partitions",
+        Facility::MergeDetection => "partition detection",
         Facility::FailureDetection => "failure detection",
-        Facility::Verification => "verification of suspects",
-        Facility::ReliableMulticast => "reliable multicasts",
-        Facility::ReliableUnicast => "reliable unicasts",
-        Facility::Stability => "stability of messages",
+        Facility::Verification => "suspect verification",
+        Facility::ReliableMulticast => "reliable multicast",
+        Facility::ReliableUnicast => "reliable unicast",
+        Facility::Stability => "message stability",
         Facility::Membership => "membership",
-        Facility::MulticastCredits => "flow control of multicasts",
-        Facility::UnicastCredits => "flow control of unicasts",
+        Facility::MulticastCredits => "multicast flow control",
+        Facility::UnicastCredits => "unicast flow control",
         Facility::Fragmentation => "fragmentation",
-        Facility::SyncSends => "acknowledged sends",
-        Facility::Faults => "faults",
+        Facility::SyncSends => "synchronous sends",
+        Facility::Faults => "fault injection",
         Facility::Barrier => "a barrier",
         Facility::StateTransfer => "state transfer",
-        Facility::PrimaryViews => "agreement on primary views",
-        Facility::TotalOrder => "total order of multicasts",
-        // Services that are added before they have words here.
+        Facility::PrimaryViews => "primary view agreement",
+        Facility::TotalOrder => "total order",
+        // Fallback for facilities that have no description yet.
         #[allow(unreachable_patterns)]
         other => return format!("{other:?}"),
     };

@@ -1,4 +1,4 @@
-//! Finds and reads files, and the files they include.
+//! Locates and reads configuration files and their includes.
 
 use super::property::{Properties, Unclosed};
 use super::source::{Attribute, Element, Form, Session, Source, Span, Text};
@@ -8,28 +8,28 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Larger files are no stacks.
+/// Maximum size of a configuration file, in bytes.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Files include files, so deep.
+/// Maximum nesting depth of includes.
 const MAX_INCLUDES: usize = 8;
 
-/// Reads stacks: their elements in order, with what they include in its place.
+/// A reader that returns the protocol elements of a stack in order, with includes expanded.
 pub(super) struct Files<'a> {
     pub(super) session: &'a mut Session,
     pub(super) properties: &'a Properties,
-    /// Properties that were asked for.
-    pub(super) asked: BTreeSet<String>,
-    /// The files that include what is being read.
+    /// The properties referenced so far.
+    pub(super) referenced: BTreeSet<String>,
+    /// The chain of files being read, outermost first.
     open: Vec<String>,
 }
 
 impl<'a> Files<'a> {
     pub(super) fn new(session: &'a mut Session, properties: &'a Properties) -> Self {
-        Self { session, properties, asked: BTreeSet::new(), open: Vec::new() }
+        Self { session, properties, referenced: BTreeSet::new(), open: Vec::new() }
     }
 
-    /// The protocols of a file or preset.
+    /// Returns the protocol elements of a file or preset.
     pub(super) fn named(&mut self, name: &str) -> Option<Vec<Element>> {
         match find(name, None) {
             Ok(source) => {
@@ -44,13 +44,13 @@ impl<'a> Files<'a> {
                     format!("cannot read {name:?}: {why}"),
                 );
                 finding.jgrp = Some("JGRP000003");
-                finding.help.push(format!("presets: {}", presets::names().join(", ")));
+                finding.help.push(format!("available presets: {}", presets::names().join(", ")));
                 None
             }
         }
     }
 
-    /// The protocols of a text.
+    /// Returns the protocol elements of a source.
     pub(super) fn source(&mut self, source: usize) -> Option<Vec<Element>> {
         self.open.push(self.session.sources[source].name.clone());
         let root = match self.session.sources[source].form {
@@ -65,7 +65,7 @@ impl<'a> Files<'a> {
             None => {
                 if !self.session.findings().iter().any(|f| f.rank.0 == source) {
                     let at = Span { source, start: 0, end: 0 };
-                    let finding = self.session.error("RG0106", at, "there is no <config> in it");
+                    let finding = self.session.error("RG0106", at, "missing <config> root element");
                     finding.jgrp = Some("JGRP000004");
                 }
                 None
@@ -76,16 +76,16 @@ impl<'a> Files<'a> {
     }
 
     fn without_config(&mut self, root: Element) -> Option<Vec<Element>> {
-        if let Some(what) = nested::root(self.session, &root) {
-            let message = format!("<{}> is no stack, but {what}", root.name.text);
+        if let Some(description) = nested::root(self.session, &root) {
+            let message = format!("<{}> is not a protocol stack: {description}", root.name.text);
             self.session.error("RG0115", root.name.at, message);
             return None;
         }
-        // A file to be included may consist of one protocol.
+        // An included file may consist of a single protocol element.
         if self.open.len() > 1 {
             return Some(vec![root]);
         }
-        let message = format!("the root element is <{}>, not <config>", root.name.text);
+        let message = format!("expected the root element <config>, found <{}>", root.name.text);
         self.session.error("RG0106", root.name.at, message).jgrp = Some("JGRP000004");
         None
     }
@@ -104,16 +104,17 @@ impl<'a> Files<'a> {
 
     fn include(&mut self, e: &Element) -> Option<Vec<Element>> {
         let Some(file) = e.attribute("file") else {
-            let finding = self.session.error("RG0108", e.name.at, "<include> without a file");
+            let finding =
+                self.session.error("RG0108", e.name.at, "<include> has no file attribute");
             finding.label = "write <include file=\"…\"/>".into();
             return None;
         };
         let at = file.value.at;
-        self.asked.extend(super::property::names(&file.value.text));
+        self.referenced.extend(super::property::names(&file.value.text));
         let name = match self.properties.expand(&file.value.text) {
             Ok(expanded) => expanded.text,
             Err(Unclosed) => {
-                self.session.error("RG0107", at, "\"${\" without \"}\" in the name of a file");
+                self.session.error("RG0107", at, "unclosed \"${\" in the name of an included file");
                 return None;
             }
         };
@@ -125,14 +126,18 @@ impl<'a> Files<'a> {
                     self.session.error("RG0108", at, format!("cannot include {name:?}: {why}"));
                 finding.jgrp = Some("JGRP000003");
                 finding.help.push(format!(
-                    "looked for beside this file, in the working directory and among the presets ({})",
+                    "searched this file's directory, the working directory and the presets ({})",
                     presets::names().join(", ")
                 ));
                 return None;
             }
         };
         if self.open.contains(&source.name) || self.open.len() > MAX_INCLUDES {
-            let message = format!("{} includes itself: {}", source.name, self.open.join(" > "));
+            let message = format!(
+                "cannot include {}: includes are cyclic or nested too deeply: {}",
+                source.name,
+                self.open.join(" > ")
+            );
             self.session.error("RG0108", at, message);
             return None;
         }
@@ -145,19 +150,21 @@ impl<'a> Files<'a> {
     }
 }
 
-/// Puts an attribute of `<include>` into the included protocols that have such an attribute; if
-/// none has, into the first one, where it is reported.
+/// Applies an attribute of `<include>` to every included protocol that has this attribute. If none
+/// has it, adds it to the first protocol, where it is later reported as unknown.
 fn override_in(elements: &mut [Element], attribute: &Attribute) {
     let name = &attribute.name.text;
-    let knows = |e: &Element| {
+    let has_attribute = |e: &Element| {
         e.attribute(name).is_some() || {
             let protocol = super::names::plain(&e.name.text);
-            let here = super::ignored_attributes::renamed(name);
-            let read = Registry::default().get(protocol).is_some_and(|c| c.show(here).is_some());
+            let local_name = super::ignored_attributes::renamed(name);
+            let read =
+                Registry::default().get(protocol).is_some_and(|c| c.show(local_name).is_some());
             read || super::ignored_attributes::find(protocol, name).is_some()
         }
     };
-    let mut known: Vec<usize> = (0..elements.len()).filter(|i| knows(&elements[*i])).collect();
+    let mut known: Vec<usize> =
+        (0..elements.len()).filter(|i| has_attribute(&elements[*i])).collect();
     if known.is_empty() && !elements.is_empty() {
         known.push(0);
     }
@@ -170,13 +177,13 @@ fn override_in(elements: &mut [Element], attribute: &Attribute) {
     }
 }
 
-/// A file by its name: beside the file that includes it, as it is named, or built in.
+/// Looks for `name` next to the including file, then as given, then among the presets.
 fn find(name: &str, folder: Option<&Path>) -> Result<Source, String> {
     let path = Path::new(name);
     let beside = folder.map(|f| f.join(path));
     let candidates = beside.into_iter().chain([path.to_path_buf()]);
     let mut why = None;
-    // A folder of the same name hides no preset.
+    // A directory of the same name does not shadow a preset.
     for path in candidates.filter(|p| !p.is_dir()) {
         match read(&path) {
             Ok(text) => {
@@ -187,7 +194,7 @@ fn find(name: &str, folder: Option<&Path>) -> Result<Source, String> {
         }
     }
     match presets::text(name) {
-        // What exists and cannot be read is not replaced silently.
+        // Do not fall back to a preset if the file exists but is unreadable.
         Some((file, text)) if !matches!(why, Some((_, true))) => {
             Ok(source(file.to_owned(), text.to_owned(), None))
         }
@@ -205,12 +212,13 @@ fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|e| e.to_string())?;
     if bytes.len() as u64 > MAX_BYTES {
-        return Err(format!("it has more than {MAX_BYTES} bytes"));
+        return Err(format!("the file is larger than {MAX_BYTES} bytes"));
     }
-    String::from_utf8(bytes).map_err(|e| format!("it is not UTF-8 ({})", e.utf8_error()))
+    String::from_utf8(bytes)
+        .map_err(|e| format!("the file is not valid UTF-8 ({})", e.utf8_error()))
 }
 
-/// A text that is no file.
+/// Creates a source from in-memory text.
 pub(super) fn inline(text: &str, form: Form) -> Source {
     let name = match form {
         Form::Toml => "<toml>",
@@ -219,7 +227,7 @@ pub(super) fn inline(text: &str, form: Form) -> Source {
     Source { name: name.to_owned(), text: text.to_owned(), form, folder: None }
 }
 
-/// A piece of the command line as a text of its own.
+/// Adds a command-line override as a source. Returns its name and value with their spans.
 pub(super) fn definition(session: &mut Session, name: &str, value: &str) -> (Text, Text) {
     let text = format!("{name}={value}");
     let end = text.len();

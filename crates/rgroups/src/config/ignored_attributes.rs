@@ -1,39 +1,40 @@
-//! Attributes of JGroups that no protocol here reads: one line for each, and why.
+//! JGroups attributes that rgroups does not implement, with the reason for each.
 
-/// What becomes of an attribute that is given nevertheless.
+/// How the loader treats an unimplemented attribute that a file sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// There is nothing here that it could change.
-    Meaningless,
-    /// What it asks for does not exist here yet; without effect unless it is this value, which asks
-    /// for nothing.
-    Wanting(&'static str),
-    /// As `Wanting`, but to go on without it would be wrong.
-    Refused(&'static str),
-    /// JGroups itself no longer has it.
+pub(super) enum Handling {
+    /// The attribute controls a mechanism that rgroups does not have. It is ignored with a note.
+    NotApplicable,
+    /// The feature is not implemented yet. The attribute is ignored with a warning, unless it has
+    /// the given value, which matches the behaviour of rgroups.
+    Unimplemented(&'static str),
+    /// Like `Unimplemented`, but ignoring the attribute would be incorrect, so any other value is
+    /// an error.
+    Rejected(&'static str),
+    /// JGroups has removed the attribute. It is ignored with a warning.
     Obsolete,
 }
 
-/// One attribute, or all of a component's (`thread_pool.*`).
+/// One attribute, or all attributes of a component (`thread_pool.*`).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Idle {
-    /// The protocols that have it; none means all.
-    pub(super) of: &'static [&'static str],
+pub(super) struct IgnoredAttribute {
+    /// The protocols that have the attribute. An empty list means all protocols.
+    pub(super) protocols: &'static [&'static str],
     pub(super) name: &'static str,
-    pub(super) fate: Fate,
-    /// Why, to follow "has no meaning here: " and the like.
+    pub(super) handling: Handling,
+    /// The reason, which follows a colon in the diagnostic.
     pub(super) why: &'static str,
 }
 
-use Fate::{Meaningless, Obsolete, Refused, Wanting};
+use Handling::{NotApplicable, Obsolete, Rejected, Unimplemented};
 
-const fn idle(
-    of: &'static [&'static str],
+const fn ignored(
+    protocols: &'static [&'static str],
     name: &'static str,
-    fate: Fate,
+    handling: Handling,
     why: &'static str,
-) -> Idle {
-    Idle { of, name, fate, why }
+) -> IgnoredAttribute {
+    IgnoredAttribute { protocols, name, handling, why }
 }
 
 const ALL: &[&str] = &[];
@@ -50,269 +51,397 @@ const UNICASTS: &[&str] = &["UNICAST3", "UNICAST4"];
 const GMS: &[&str] = &["GMS"];
 const STATES: &[&str] = &["STATE", "STATE_SOCK"];
 
-const ONE_THREAD: &str = "one thread drives a member, without pools";
-const TURNS: &str = "messages of one turn share a packet without a queue or a thread for it";
-const LOGS: &str = "what is logged is chosen by RGROUPS_LOG or --log";
-const WINDOWS: &str = "windows grow and shrink with what is in them";
-const BATCHES: &str = "batches are as large as what arrived in one turn";
+const ONE_THREAD: &str = "rgroups runs each member on one thread, without thread pools";
+const TURNS: &str = "rgroups bundles messages without a bundler queue or thread";
+const LOGS: &str = "logging is controlled by RGROUPS_LOG or --log";
+const WINDOWS: &str = "retransmission windows are resized automatically";
+const BATCHES: &str = "a batch holds all messages that were received together";
 
-/// The table.
-pub(super) const TABLE: &[Idle] = &[
-    idle(ALL, "stats", Meaningless, "counters are always kept"),
-    idle(ALL, "ergonomics", Meaningless, "nothing tunes itself behind the settings"),
-    idle(ALL, "level", Meaningless, LOGS),
-    idle(ALL, "preview_warning", Meaningless, "no protocol here is a preview"),
-    idle(ALL, "id", Refused(""), "protocols keep the ids that JGroups gives them by default"),
-    idle(ALL, "after_creation_hook", Refused(""), "it names a Java class"),
-    idle(ALL, "policies", Refused(""), "it names Java classes"),
-    idle(
-        ALL,
-        "up_thread",
-        Obsolete,
-        "protocols have had no threads of their own since JGroups 2.6",
-    ),
-    idle(
-        ALL,
-        "down_thread",
-        Obsolete,
-        "protocols have had no threads of their own since JGroups 2.6",
-    ),
+/// All ignored attributes. The first matching entry applies.
+pub(super) const TABLE: &[IgnoredAttribute] = &[
+    ignored(ALL, "stats", NotApplicable, "statistics are always collected"),
+    ignored(ALL, "ergonomics", NotApplicable, "rgroups does not tune attributes automatically"),
+    ignored(ALL, "level", NotApplicable, LOGS),
+    ignored(ALL, "preview_warning", NotApplicable, "rgroups has no preview protocols"),
+    ignored(ALL, "id", Rejected(""), "protocols always use their default JGroups ids"),
+    ignored(ALL, "after_creation_hook", Rejected(""), "rgroups cannot load Java classes"),
+    ignored(ALL, "policies", Rejected(""), "rgroups cannot load Java classes"),
+    ignored(ALL, "up_thread", Obsolete, "JGroups 2.6 removed per-protocol threads"),
+    ignored(ALL, "down_thread", Obsolete, "JGroups 2.6 removed per-protocol threads"),
     // Transports.
-    idle(TP, "thread_pool.*", Meaningless, ONE_THREAD),
-    idle(TP, "async_executor.*", Meaningless, ONE_THREAD),
-    idle(TP, "use_virtual_threads", Meaningless, ONE_THREAD),
-    idle(TP, "use_vthreads", Meaningless, ONE_THREAD),
-    idle(TP, "thread_naming_pattern", Meaningless, ONE_THREAD),
-    idle(TP, "message_processing_policy", Meaningless, ONE_THREAD),
-    idle(TP, "msg_processing_policy.*", Meaningless, ONE_THREAD),
-    idle(TP, "time_service_interval", Meaningless, "time is asked once a turn"),
-    idle(TP, "bundler_type", Meaningless, TURNS),
-    idle(TP, "bundler.*", Meaningless, TURNS),
-    idle(TP, "diag.ttl", Meaningless, "members only answer; who asks says how far it goes"),
-    idle(TP, "msg_stats.*", Meaningless, "counters are always kept"),
-    idle(TP, "rtt.*", Meaningless, "round-trip times are not measured by the transport"),
-    idle(TP, "logical_addr_cache_max_size", Meaningless, "members of the view are never forgotten"),
-    idle(
+    ignored(TP, "thread_pool.*", NotApplicable, ONE_THREAD),
+    ignored(TP, "async_executor.*", NotApplicable, ONE_THREAD),
+    ignored(TP, "use_virtual_threads", NotApplicable, ONE_THREAD),
+    ignored(TP, "use_vthreads", NotApplicable, ONE_THREAD),
+    ignored(TP, "thread_naming_pattern", NotApplicable, ONE_THREAD),
+    ignored(TP, "message_processing_policy", NotApplicable, ONE_THREAD),
+    ignored(TP, "msg_processing_policy.*", NotApplicable, ONE_THREAD),
+    ignored(
+        TP,
+        "time_service_interval",
+        NotApplicable,
+        "the clock is read once per batch of input",
+    ),
+    ignored(TP, "bundler_type", NotApplicable, TURNS),
+    ignored(TP, "bundler.*", NotApplicable, TURNS),
+    ignored(TP, "diag.ttl", NotApplicable, "members only reply; the probe client sets the TTL"),
+    ignored(TP, "msg_stats.*", NotApplicable, "statistics are always collected"),
+    ignored(TP, "rtt.*", NotApplicable, "the transport does not measure round-trip times"),
+    ignored(
+        TP,
+        "logical_addr_cache_max_size",
+        NotApplicable,
+        "addresses of view members never expire",
+    ),
+    ignored(
         TP,
         "logical_addr_cache_expiration",
-        Meaningless,
-        "members of the view are never forgotten",
+        NotApplicable,
+        "addresses of view members never expire",
     ),
-    idle(
+    ignored(
         TP,
         "logical_addr_cache_reaper_interval",
-        Meaningless,
-        "members of the view are never forgotten",
+        NotApplicable,
+        "addresses of view members never expire",
     ),
-    idle(TP, "logical_addr_cache.*", Meaningless, "members of the view are never forgotten"),
-    idle(TP, "who_has_cache_timeout", Meaningless, "an address is asked for every 2 s"),
-    idle(TP, "log_discard_msgs", Meaningless, LOGS),
-    idle(TP, "log_discard_msgs_version", Meaningless, LOGS),
-    idle(TP, "suppress_time_different_version_warnings", Meaningless, LOGS),
-    idle(TP, "suppress_time_different_cluster_warnings", Meaningless, LOGS),
-    idle(TP, "suppress_time_out_of_buffer_space", Meaningless, LOGS),
-    idle(
+    ignored(TP, "logical_addr_cache.*", NotApplicable, "addresses of view members never expire"),
+    ignored(
+        TP,
+        "who_has_cache_timeout",
+        NotApplicable,
+        "unknown addresses are requested every 2 s",
+    ),
+    ignored(TP, "log_discard_msgs", NotApplicable, LOGS),
+    ignored(TP, "log_discard_msgs_version", NotApplicable, LOGS),
+    ignored(TP, "suppress_time_different_version_warnings", NotApplicable, LOGS),
+    ignored(TP, "suppress_time_different_cluster_warnings", NotApplicable, LOGS),
+    ignored(TP, "suppress_time_out_of_buffer_space", NotApplicable, LOGS),
+    ignored(
         TP,
         "receive_on_all_interfaces",
-        Wanting("false"),
-        "multicasts are received on the bound interface",
+        Unimplemented("false"),
+        "multicasts are received only on the bound interface",
     ),
-    idle(TP, "receive_interfaces", Wanting(""), "multicasts are received on the bound interface"),
-    idle(TP, "local_transport_class", Refused(""), "it names a Java class"),
-    idle(TP, "local_transport.*", Refused(""), "it names a Java class"),
-    idle(UDP, "tos", Wanting("0"), "packets are not marked"),
-    idle(UDP, "disable_loopback", Meaningless, "own multicasts are delivered without the network"),
-    idle(
+    ignored(
+        TP,
+        "receive_interfaces",
+        Unimplemented(""),
+        "multicasts are received only on the bound interface",
+    ),
+    ignored(TP, "local_transport_class", Rejected(""), "rgroups cannot load Java classes"),
+    ignored(TP, "local_transport.*", Rejected(""), "rgroups cannot load Java classes"),
+    ignored(UDP, "tos", Unimplemented("0"), "the type-of-service field is not set"),
+    ignored(UDP, "disable_loopback", NotApplicable, "a member delivers its own multicasts locally"),
+    ignored(
         UDP,
         "mcast_send_buf_size",
-        Meaningless,
-        "unicasts and multicasts leave by one socket; see ucast_send_buf_size",
+        NotApplicable,
+        "one socket sends both unicasts and multicasts; set ucast_send_buf_size",
     ),
-    idle(UDP, "ucast_receiver_threads", Meaningless, ONE_THREAD),
-    idle(UDP, "mcast_receiver_threads", Meaningless, ONE_THREAD),
-    idle(UDP, "unicast_receiver_threads", Meaningless, ONE_THREAD),
-    idle(UDP, "multicast_receiver_threads", Meaningless, ONE_THREAD),
-    idle(
+    ignored(UDP, "ucast_receiver_threads", NotApplicable, ONE_THREAD),
+    ignored(UDP, "mcast_receiver_threads", NotApplicable, ONE_THREAD),
+    ignored(UDP, "unicast_receiver_threads", NotApplicable, ONE_THREAD),
+    ignored(UDP, "multicast_receiver_threads", NotApplicable, ONE_THREAD),
+    ignored(
         TCP,
         "buffered_input_stream_size",
-        Meaningless,
-        "sockets are read as far as they go, without streams",
+        NotApplicable,
+        "sockets are read directly, without buffered streams",
     ),
-    idle(
+    ignored(
         TCP,
         "buffered_output_stream_size",
-        Meaningless,
-        "sockets are written as far as they go, without streams",
+        NotApplicable,
+        "sockets are written directly, without buffered streams",
     ),
-    idle(
+    ignored(
         TCP,
         "reaper_interval",
-        Meaningless,
-        "idle connections are closed when conn_expire_time is over",
+        NotApplicable,
+        "idle connections are closed as soon as conn_expire_time elapses",
     ),
-    idle(TCP, "use_lock_to_send", Meaningless, ONE_THREAD),
-    idle(TCP, "non_blocking_sends", Meaningless, "sending never blocks"),
-    idle(TCP, "max_send_buffers", Meaningless, "what waits is bounded in bytes"),
-    idle(TCP, "copy_on_partial_write", Meaningless, "sending never blocks"),
-    idle(TCP, "reader_idle_time", Meaningless, ONE_THREAD),
-    idle(TCP, "use_direct_memory", Meaningless, "there is only one kind of memory"),
-    idle(TCP, "log_accept_error", Meaningless, LOGS),
-    idle(TCP, "log_details", Meaningless, LOGS),
-    idle(TCP, "use_acks", Meaningless, "JGroups does not use it any more"),
-    idle(TCP, "enable_suspect_events", Wanting("false"), "FD_SOCK2 watches connections"),
-    idle(TCP, "defer_client_bind_addr", Wanting("false"), "connections leave from any port"),
-    idle(TCP, "client_bind_addr", Wanting(""), "connections leave from bind_addr"),
-    idle(SOCKETS, "client_bind_port", Wanting("0"), "connections leave from any port"),
-    idle(SOCKETS, "linger", Wanting("-1"), "connections are closed at once"),
-    idle(TCP, "tls.enabled", Refused("false"), "there is no TLS"),
-    idle(TCP, "tls.*", Meaningless, "there is no TLS, and tls.enabled is not set"),
-    idle(
+    ignored(TCP, "use_lock_to_send", NotApplicable, ONE_THREAD),
+    ignored(TCP, "non_blocking_sends", NotApplicable, "sends are always non-blocking"),
+    ignored(TCP, "max_send_buffers", NotApplicable, "the send queue is limited in bytes"),
+    ignored(TCP, "copy_on_partial_write", NotApplicable, "sends are always non-blocking"),
+    ignored(TCP, "reader_idle_time", NotApplicable, ONE_THREAD),
+    ignored(TCP, "use_direct_memory", NotApplicable, "direct memory is specific to the JVM"),
+    ignored(TCP, "log_accept_error", NotApplicable, LOGS),
+    ignored(TCP, "log_details", NotApplicable, LOGS),
+    ignored(TCP, "use_acks", NotApplicable, "JGroups no longer uses it"),
+    ignored(
+        TCP,
+        "enable_suspect_events",
+        Unimplemented("false"),
+        "FD_SOCK2 monitors connections instead",
+    ),
+    ignored(
+        TCP,
+        "defer_client_bind_addr",
+        Unimplemented("false"),
+        "outgoing connections use an ephemeral port",
+    ),
+    ignored(TCP, "client_bind_addr", Unimplemented(""), "outgoing connections use bind_addr"),
+    ignored(
+        SOCKETS,
+        "client_bind_port",
+        Unimplemented("0"),
+        "outgoing connections use an ephemeral port",
+    ),
+    ignored(SOCKETS, "linger", Unimplemented("-1"), "sockets are closed without lingering"),
+    ignored(TCP, "tls.enabled", Rejected("false"), "TLS is not implemented"),
+    ignored(TCP, "tls.*", NotApplicable, "TLS is not implemented, and tls.enabled is not set"),
+    ignored(
         &["NAKACK4"],
         "discard_delivered_msgs",
-        Meaningless,
+        NotApplicable,
         "messages are kept until all members have acknowledged them",
     ),
-    idle(
+    ignored(
         TCP,
         "max_send_queue",
-        Meaningless,
-        "it counts messages; send_queue_bytes bounds what waits",
+        NotApplicable,
+        "the send queue is limited in bytes, not messages; set send_queue_bytes",
     ),
     // Discovery.
-    idle(LOCAL, "break_on_coord_rsp", Meaningless, "members of one process are known at once"),
-    idle(LOCAL, "return_entire_cache", Meaningless, "members of one process are known at once"),
-    idle(
+    ignored(LOCAL, "break_on_coord_rsp", NotApplicable, "in-process discovery is immediate"),
+    ignored(LOCAL, "return_entire_cache", NotApplicable, "in-process discovery is immediate"),
+    ignored(
         LOCAL,
         "max_members_in_discovery_request",
-        Meaningless,
-        "members of one process are known at once",
+        NotApplicable,
+        "in-process discovery is immediate",
     ),
-    idle(LOCAL, "max_rank_to_reply", Meaningless, "members of one process are known at once"),
-    idle(PINGS, "async_discovery", Meaningless, "discovery never blocks"),
-    idle(PINGS, "async_discovery_use_separate_thread_per_request", Meaningless, ONE_THREAD),
-    idle(
+    ignored(LOCAL, "max_rank_to_reply", NotApplicable, "in-process discovery is immediate"),
+    ignored(PINGS, "async_discovery", NotApplicable, "discovery never blocks"),
+    ignored(PINGS, "async_discovery_use_separate_thread_per_request", NotApplicable, ONE_THREAD),
+    ignored(
         PINGS,
         "discovery_rsp_expiry_time",
-        Meaningless,
-        "answers are kept until the join is decided",
+        NotApplicable,
+        "discovery responses are kept until the join attempt ends",
     ),
-    idle(PINGS, "stagger_timeout", Wanting("0"), "answers leave at once"),
-    idle(PINGS, "num_discovery_runs", Wanting("1"), "requests are repeated within join_wait"),
-    idle(PINGS, "use_disk_cache", Wanting("false"), "addresses are not kept on disk"),
-    idle(PINGS, "send_cache_on_join", Wanting("true"), "a joiner is told only what it asks for"),
-    idle(&["TCPPING"], "initial_hosts_file", Refused(""), "hosts are read from initial_hosts only"),
-    idle(MPING, "bind_interface", Wanting(""), "the interface of bind_addr is used"),
-    idle(MPING, "receive_on_all_interfaces", Wanting("false"), "one interface is used"),
-    idle(MPING, "receive_interfaces", Wanting(""), "one interface is used"),
-    idle(MPING, "send_on_all_interfaces", Wanting("false"), "one interface is used"),
-    idle(MPING, "send_interfaces", Wanting(""), "one interface is used"),
+    ignored(
+        PINGS,
+        "stagger_timeout",
+        Unimplemented("0"),
+        "discovery responses are sent immediately",
+    ),
+    ignored(
+        PINGS,
+        "num_discovery_runs",
+        Unimplemented("1"),
+        "discovery requests are repeated during join_wait",
+    ),
+    ignored(PINGS, "use_disk_cache", Unimplemented("false"), "addresses are not cached on disk"),
+    ignored(
+        PINGS,
+        "send_cache_on_join",
+        Unimplemented("true"),
+        "a joining member receives only the addresses it requests",
+    ),
+    ignored(
+        &["TCPPING"],
+        "initial_hosts_file",
+        Rejected(""),
+        "hosts are read from initial_hosts only",
+    ),
+    ignored(MPING, "bind_interface", Unimplemented(""), "the interface of bind_addr is used"),
+    ignored(
+        MPING,
+        "receive_on_all_interfaces",
+        Unimplemented("false"),
+        "MPING uses a single interface",
+    ),
+    ignored(MPING, "receive_interfaces", Unimplemented(""), "MPING uses a single interface"),
+    ignored(
+        MPING,
+        "send_on_all_interfaces",
+        Unimplemented("false"),
+        "MPING uses a single interface",
+    ),
+    ignored(MPING, "send_interfaces", Unimplemented(""), "MPING uses a single interface"),
     // Failure detection.
-    idle(&["FD_SOCK2"], "bind_addr", Meaningless, "it listens where the transport does"),
-    idle(&["FD_SOCK2"], "min_port", Wanting("1024"), "any port may be listened on"),
-    idle(&["FD_SOCK2"], "max_port", Wanting("65536"), "any port may be listened on"),
-    idle(&["FD_SOCK2"], "external_addr", Wanting(""), "the address of the transport is told"),
-    idle(&["FD_SOCK2"], "external_port", Wanting("0"), "the port that is listened on is told"),
-    idle(&["FD_ALL3"], "has_suspected_mbrs", Meaningless, "it is no setting"),
-    idle(&["VERIFY_SUSPECT"], "use_icmp", Wanting("false"), "suspects are asked by messages"),
-    idle(&["VERIFY_SUSPECT"], "bind_addr", Meaningless, "it has no socket of its own"),
-    idle(
+    ignored(&["FD_SOCK2"], "bind_addr", NotApplicable, "FD_SOCK2 binds to the transport's address"),
+    ignored(
+        &["FD_SOCK2"],
+        "min_port",
+        Unimplemented("1024"),
+        "the listening port is not restricted",
+    ),
+    ignored(
+        &["FD_SOCK2"],
+        "max_port",
+        Unimplemented("65536"),
+        "the listening port is not restricted",
+    ),
+    ignored(
+        &["FD_SOCK2"],
+        "external_addr",
+        Unimplemented(""),
+        "the transport's address is advertised",
+    ),
+    ignored(&["FD_SOCK2"], "external_port", Unimplemented("0"), "the listening port is advertised"),
+    ignored(
+        &["FD_ALL3"],
+        "has_suspected_mbrs",
+        NotApplicable,
+        "it is a status value, not a setting",
+    ),
+    ignored(
+        &["VERIFY_SUSPECT"],
+        "use_icmp",
+        Unimplemented("false"),
+        "suspects are verified with messages",
+    ),
+    ignored(&["VERIFY_SUSPECT"], "bind_addr", NotApplicable, "VERIFY_SUSPECT opens no socket"),
+    ignored(
         &["VERIFY_SUSPECT", "VERIFY_SUSPECT2"],
         "use_mcast_rsps",
-        Wanting("false"),
-        "answers are unicasts",
+        Unimplemented("false"),
+        "responses are always unicast",
     ),
     // Retransmission.
-    idle(RELIABLE, "xmit_table_num_rows", Meaningless, WINDOWS),
-    idle(RELIABLE, "xmit_table_msgs_per_row", Meaningless, WINDOWS),
-    idle(RELIABLE, "xmit_table_resize_factor", Meaningless, WINDOWS),
-    idle(RELIABLE, "xmit_table_max_compaction_time", Meaningless, WINDOWS),
-    idle(RELIABLE, "max_batch_size", Meaningless, BATCHES),
-    idle(RELIABLE, "reuse_message_batches", Meaningless, BATCHES),
-    idle(RELIABLE, "log_discard_msgs", Meaningless, LOGS),
-    idle(RELIABLE, "log_not_found_msgs", Meaningless, LOGS),
-    idle(RELIABLE, "send_atomically", Meaningless, ONE_THREAD),
-    idle(NAKACKS, "use_mcast_xmit_req", Wanting("false"), "requests are unicasts"),
-    idle(
+    ignored(RELIABLE, "xmit_table_num_rows", NotApplicable, WINDOWS),
+    ignored(RELIABLE, "xmit_table_msgs_per_row", NotApplicable, WINDOWS),
+    ignored(RELIABLE, "xmit_table_resize_factor", NotApplicable, WINDOWS),
+    ignored(RELIABLE, "xmit_table_max_compaction_time", NotApplicable, WINDOWS),
+    ignored(RELIABLE, "max_batch_size", NotApplicable, BATCHES),
+    ignored(RELIABLE, "reuse_message_batches", NotApplicable, BATCHES),
+    ignored(RELIABLE, "log_discard_msgs", NotApplicable, LOGS),
+    ignored(RELIABLE, "log_not_found_msgs", NotApplicable, LOGS),
+    ignored(RELIABLE, "send_atomically", NotApplicable, ONE_THREAD),
+    ignored(
+        NAKACKS,
+        "use_mcast_xmit_req",
+        Unimplemented("false"),
+        "retransmission requests are always unicast",
+    ),
+    ignored(
         NAKACKS,
         "xmit_from_random_member",
-        Wanting("false"),
-        "senders are asked, and others when they are gone",
+        Unimplemented("false"),
+        "retransmission is requested from other members only after the sender has left",
     ),
-    idle(NAKACKS, "suppress_time_non_member_warnings", Meaningless, LOGS),
-    idle(
+    ignored(NAKACKS, "suppress_time_non_member_warnings", NotApplicable, LOGS),
+    ignored(
         NAKACKS,
         "resend_last_seqno_max_times",
-        Meaningless,
-        "the last number is announced until it is seen",
+        NotApplicable,
+        "the last seqno is announced until the receivers have seen it",
     ),
-    idle(UNICASTS, "xmits_enabled", Wanting("true"), "missing messages are always asked for"),
-    idle(UNICASTS, "loopback", Meaningless, "unicasts to oneself never leave the process"),
+    ignored(UNICASTS, "xmits_enabled", Unimplemented("true"), "retransmission is always enabled"),
+    ignored(UNICASTS, "loopback", NotApplicable, "a member delivers unicasts to itself locally"),
     // Membership.
-    idle(GMS, "print_local_addr", Meaningless, "whoever joins is logged with its view"),
-    idle(GMS, "print_physical_addrs", Meaningless, "whoever joins is logged with its view"),
-    idle(GMS, "print_view_details", Meaningless, LOGS),
-    idle(GMS, "log_collect_msgs", Meaningless, LOGS),
-    idle(GMS, "log_view_warnings", Meaningless, LOGS),
-    idle(GMS, "num_prev_mbrs", Meaningless, "members that left are not remembered"),
-    idle(GMS, "num_prev_views", Meaningless, "views that passed are not remembered"),
-    idle(GMS, "max_leave_attempts", Meaningless, "a leave is repeated until leave_timeout"),
-    idle(GMS, "membership_change_policy", Refused(""), "it names a Java class"),
-    // The rest.
-    idle(
+    ignored(
+        GMS,
+        "print_local_addr",
+        NotApplicable,
+        "joining members are logged as part of the view",
+    ),
+    ignored(
+        GMS,
+        "print_physical_addrs",
+        NotApplicable,
+        "joining members are logged as part of the view",
+    ),
+    ignored(GMS, "print_view_details", NotApplicable, LOGS),
+    ignored(GMS, "log_collect_msgs", NotApplicable, LOGS),
+    ignored(GMS, "log_view_warnings", NotApplicable, LOGS),
+    ignored(GMS, "num_prev_mbrs", NotApplicable, "no history of former members is kept"),
+    ignored(GMS, "num_prev_views", NotApplicable, "no history of views is kept"),
+    ignored(
+        GMS,
+        "max_leave_attempts",
+        NotApplicable,
+        "the leave request is retried until leave_timeout",
+    ),
+    ignored(GMS, "membership_change_policy", Rejected(""), "rgroups cannot load Java classes"),
+    // Other protocols.
+    ignored(
         &["RSVP"],
         "throw_exception_on_timeout",
-        Meaningless,
-        "the outcome of a send lists who is missing",
+        NotApplicable,
+        "the result of a send lists the members that did not acknowledge it",
     ),
-    idle(&["DISCARD"], "gui", Wanting("false"), "there is no window for it"),
-    idle(&["DISCARD"], "drop_down_unicasts", Wanting("0"), "it drops at random only"),
-    idle(&["DISCARD"], "drop_down_multicasts", Wanting("0"), "it drops at random only"),
-    idle(&["DELAY"], "in_delay_nanos", Wanting("0"), "delays are whole milliseconds"),
-    idle(&["DELAY"], "out_delay_nanos", Wanting("0"), "delays are whole milliseconds"),
-    idle(&["DELAY"], "constant_delay", Meaningless, "see spread"),
-    idle(
+    ignored(&["DISCARD"], "gui", Unimplemented("false"), "rgroups has no GUI"),
+    ignored(
+        &["DISCARD"],
+        "drop_down_unicasts",
+        Unimplemented("0"),
+        "DISCARD only drops messages at random",
+    ),
+    ignored(
+        &["DISCARD"],
+        "drop_down_multicasts",
+        Unimplemented("0"),
+        "DISCARD only drops messages at random",
+    ),
+    ignored(&["DELAY"], "in_delay_nanos", Unimplemented("0"), "delays have millisecond resolution"),
+    ignored(
+        &["DELAY"],
+        "out_delay_nanos",
+        Unimplemented("0"),
+        "delays have millisecond resolution",
+    ),
+    ignored(&["DELAY"], "constant_delay", NotApplicable, "set spread instead"),
+    ignored(
         &["BARRIER"],
         "max_close_time",
-        Meaningless,
-        "it never closes for longer than a state is taken",
+        NotApplicable,
+        "the barrier is closed only while a state snapshot is taken",
     ),
-    idle(&["BARRIER"], "flush_timeout", Meaningless, ONE_THREAD),
-    idle(STATES, "pool_thread_keep_alive", Meaningless, "there is no pool; see max_pool"),
-    idle(
+    ignored(&["BARRIER"], "flush_timeout", NotApplicable, ONE_THREAD),
+    ignored(
+        STATES,
+        "pool_thread_keep_alive",
+        NotApplicable,
+        "rgroups has no thread pool; see max_pool",
+    ),
+    ignored(
         &["STATE_SOCK"],
         "bind_interface",
-        Wanting(""),
-        "bind_addr takes the name of an interface too",
+        Unimplemented(""),
+        "set bind_addr to the interface name instead",
     ),
 ];
 
-/// Attributes that have another name here.
+/// Attributes with a different name in rgroups, as (JGroups name, rgroups name).
 const RENAMED: [(&str, &str); 2] =
     [("bundler.max_size", "max_size"), ("excludeItself", "excludes_self")];
 
-/// The name of an attribute here.
+/// Maps a JGroups attribute name to the rgroups name.
 pub(super) fn renamed(attribute: &str) -> &str {
-    RENAMED.iter().find(|(theirs, _)| *theirs == attribute).map_or(attribute, |(_, ours)| ours)
+    RENAMED
+        .iter()
+        .find(|(jgroups, _)| *jgroups == attribute)
+        .map_or(attribute, |(_, rgroups)| rgroups)
 }
 
-/// The name of an attribute in JGroups.
-pub(super) fn of_jgroups(attribute: &str) -> &str {
-    RENAMED.iter().find(|(_, ours)| *ours == attribute).map_or(attribute, |(theirs, _)| theirs)
+/// Maps an rgroups attribute name to the JGroups name.
+pub(super) fn jgroups_name(attribute: &str) -> &str {
+    RENAMED
+        .iter()
+        .find(|(_, rgroups)| *rgroups == attribute)
+        .map_or(attribute, |(jgroups, _)| jgroups)
 }
 
-/// What is known of an attribute that the protocol's configuration does not have.
-pub(super) fn find(protocol: &str, attribute: &str) -> Option<&'static Idle> {
+/// Returns the table entry for an attribute that the protocol does not implement.
+pub(super) fn find(protocol: &str, attribute: &str) -> Option<&'static IgnoredAttribute> {
     TABLE.iter().find(|i| {
-        let mine = i.of.is_empty() || i.of.contains(&protocol);
-        mine && match i.name.strip_suffix('*') {
-            Some(component) => attribute.starts_with(component),
-            None => i.name == attribute,
-        }
+        let applies = i.protocols.is_empty() || i.protocols.contains(&protocol);
+        applies
+            && match i.name.strip_suffix('*') {
+                Some(component) => attribute.starts_with(component),
+                None => i.name == attribute,
+            }
     })
 }
 
-/// The names of all such attributes of a protocol, without those of components.
+/// Returns the names of a protocol's ignored attributes, except component wildcards.
 pub(super) fn names(protocol: &str) -> impl Iterator<Item = &'static str> + '_ {
-    let mine = move |i: &&Idle| i.of.is_empty() || i.of.contains(&protocol);
-    TABLE.iter().filter(mine).map(|i| i.name).filter(|n| !n.ends_with('*'))
+    let applies =
+        move |i: &&IgnoredAttribute| i.protocols.is_empty() || i.protocols.contains(&protocol);
+    TABLE.iter().filter(applies).map(|i| i.name).filter(|n| !n.ends_with('*'))
 }

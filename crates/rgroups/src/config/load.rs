@@ -1,4 +1,4 @@
-//! Loads configurations: files, texts and presets, with properties and settings on top.
+//! Loads a configuration from a file, text or preset, and applies properties and overrides.
 
 use super::assemble::{Assembler, Assembly};
 use super::files::Files;
@@ -11,13 +11,13 @@ use rgroups_core::plan::{ProtocolConfig, Registry};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Loads configurations, with definitions of properties and settings that come on top of a file.
+/// A configuration loader with property definitions and attribute overrides.
 ///
 /// ```no_run
 /// # fn main() -> Result<(), rgroups::ConfigError> {
 /// let config = rgroups::ConfigLoader::new()
 ///     .define("jgroups.udp.mcast_port", "45600") // for ${jgroups.udp.mcast_port:…} in the file
-///     .set("MFC", "max_credits", "2M")           // whatever the file says
+///     .set("MFC", "max_credits", "2M")           // overrides the file
 ///     .load("udp.xml")?;
 /// # Ok(()) }
 /// ```
@@ -35,13 +35,14 @@ impl Default for ConfigLoader {
 }
 
 impl ConfigLoader {
-    /// Properties are looked for in the environment.
+    /// Creates a loader that looks up undefined properties in the environment.
     #[must_use]
     pub fn new() -> Self {
         Self { properties: Properties::new(true), registry: Registry::default(), sets: Vec::new() }
     }
 
-    /// Without a look at the environment: the same file gives the same configuration everywhere.
+    /// Disables property lookups in the environment, so that a file yields the same configuration
+    /// everywhere.
     #[must_use]
     pub fn without_environment(mut self) -> Self {
         self.properties.ignore_environment();
@@ -56,105 +57,113 @@ impl ConfigLoader {
         self
     }
 
-    /// Gives a property a value, as `-Dname=value` does in Java. It comes before the environment.
+    /// Defines a property, like `-Dname=value` in Java. Definitions take precedence over
+    /// environment variables.
     #[must_use]
     pub fn define(mut self, name: &str, value: &str) -> Self {
         self.properties.define(name, value);
         self
     }
 
-    /// Sets an attribute of a protocol, over what the file says. Units are exact.
+    /// Overrides an attribute of a protocol. Units are exact, as in TOML files.
     #[must_use]
     pub fn set(mut self, protocol: &str, attribute: &str, value: &str) -> Self {
         self.sets.push((protocol.to_owned(), attribute.to_owned(), value.to_owned()));
         self
     }
 
-    /// A file by its path, or a preset by its name (`udp`, `tcp`, `udp.xml` …) if there is no such
-    /// file. Files whose name ends in `.toml` have the TOML form, all others the XML of JGroups.
+    /// Loads the file at the path `name`, or the preset of that name (such as `udp`, `tcp` or
+    /// `udp.xml`) if no such file exists.
+    ///
+    /// A file whose name ends in `.toml` is parsed as TOML, and any other file as JGroups XML.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::File`] with all problems found.
     pub fn load(&self, name: &str) -> Result<Config, ConfigError> {
-        self.make(|files| files.named(name))
+        self.build(|files| files.named(name))
     }
 
-    /// A file by its path.
+    /// Like [`ConfigLoader::load`], but takes a path.
     pub fn load_file(&self, path: impl AsRef<Path>) -> Result<Config, ConfigError> {
         self.load(&path.as_ref().to_string_lossy())
     }
 
-    /// The text of an XML file.
+    /// Loads a configuration from XML text.
     pub fn load_xml(&self, text: &str) -> Result<Config, ConfigError> {
         self.load_text(text, Form::Xml)
     }
 
-    /// The text of a TOML file.
+    /// Loads a configuration from TOML text.
     pub fn load_toml(&self, text: &str) -> Result<Config, ConfigError> {
         self.load_text(text, Form::Toml)
     }
 
     fn load_text(&self, text: &str, form: Form) -> Result<Config, ConfigError> {
-        self.make(|files| {
+        self.build(|files| {
             let source = files.session.add(files::inline(text, form));
             files.source(source)
         })
     }
 
-    /// Puts the definitions and settings on top of a configuration that is there.
+    /// Applies the property definitions and overrides to an existing configuration, and validates
+    /// the result.
     pub fn apply(&self, config: Config) -> Result<Config, ConfigError> {
         let mut session = Session::default();
         let Config { plan, origins, .. } = config.clone();
-        let made = Assembly { plan, origins, ..Assembly::default() };
+        let assembly = Assembly { plan, origins, ..Assembly::default() };
         let mut assembler =
-            Assembler::new(&mut session, &self.properties, &self.registry).onto(made);
+            Assembler::new(&mut session, &self.properties, &self.registry).onto(assembly);
         assembler.system_properties();
         self.settings(&mut assembler);
-        let (made, asked) = (assembler.out, assembler.asked);
-        for name in self.properties.defined().filter(|n| !asked.contains(*n)) {
-            unused(&mut session, name);
+        let (assembly, referenced) = (assembler.out, assembler.referenced);
+        for name in self.properties.defined().filter(|n| !referenced.contains(*n)) {
+            warn_unused(&mut session, name);
         }
-        cross::check(&mut session, &made);
-        let config = Config { plan: made.plan, origins: made.origins, ..config };
+        cross::check(&mut session, &assembly);
+        let config = Config { plan: assembly.plan, origins: assembly.origins, ..config };
         finish(config, session)
     }
 
-    /// The elements of a file or preset, with what it includes.
+    /// Returns the elements of a file or preset, with includes expanded.
     pub(super) fn elements(&self, name: &str) -> Result<(Session, Vec<Element>), ConfigError> {
         let mut session = Session::default();
         let elements = Files::new(&mut session, &self.properties).named(name);
-        let torn = session.findings().iter().any(|f| f.severity() == Severity::Error);
+        let has_errors = session.findings().iter().any(|f| f.severity() == Severity::Error);
         match elements {
-            Some(elements) if !torn => Ok((session, elements)),
-            Some(_) | None => Err(refused(session)),
+            Some(elements) if !has_errors => Ok((session, elements)),
+            Some(_) | None => Err(load_error(session)),
         }
     }
 
-    /// The value of a text with properties, if it has one.
+    /// Substitutes the properties in `text`. Returns `None` if one is undefined or unclosed.
     pub(super) fn expand(&self, text: &str) -> Option<String> {
         self.properties.expand(text).ok().filter(|e| e.missing.is_empty()).map(|e| e.text)
     }
 
-    fn make(
+    fn build(
         &self,
         read: impl FnOnce(&mut Files<'_>) -> Option<Vec<Element>>,
     ) -> Result<Config, ConfigError> {
         let mut session = Session::default();
         let mut files = Files::new(&mut session, &self.properties);
-        let Some(elements) = read(&mut files) else { return Err(refused(session)) };
-        let mut asked = files.asked;
-        let torn = session.findings().iter().any(|f| f.severity() == Severity::Error);
+        let Some(elements) = read(&mut files) else { return Err(load_error(session)) };
+        let mut referenced = files.referenced;
+        let has_errors = session.findings().iter().any(|f| f.severity() == Severity::Error);
         let mut assembler = Assembler::new(&mut session, &self.properties, &self.registry);
-        // What could not be read is not missing.
-        assembler.out.incomplete = torn;
+        // After a parse error, do not also report the unparsed protocols as missing.
+        assembler.out.incomplete = has_errors;
         elements.iter().for_each(|e| assembler.protocol(e));
         assembler.system_properties();
         self.settings(&mut assembler);
         assembler.derive();
-        asked.append(&mut assembler.asked);
-        let made = assembler.out;
-        for name in self.properties.defined().filter(|n| !asked.contains(*n)) {
-            unused(&mut session, name);
+        referenced.append(&mut assembler.referenced);
+        let assembly = assembler.out;
+        for name in self.properties.defined().filter(|n| !referenced.contains(*n)) {
+            warn_unused(&mut session, name);
         }
-        cross::check(&mut session, &made);
-        let Assembly { plan, origins, .. } = made;
+        cross::check(&mut session, &assembly);
+        let Assembly { plan, origins, .. } = assembly;
         finish(Config { plan, origins, ..Config::empty("default") }, session)
     }
 
@@ -172,15 +181,15 @@ impl ConfigLoader {
     }
 }
 
-/// A property that nothing asks for is most likely a slip.
-fn unused(session: &mut Session, name: &str) {
-    let message = format!("the property {name} is used nowhere");
+/// Warns about a property that is defined but never referenced, which is usually a typo.
+fn warn_unused(session: &mut Session, name: &str) {
+    let message = format!("property {name} is defined but never used");
     let finding = session.report(Severity::Warning, "RG0107", None, message);
     let first = name.split_once('.').map_or(name, |(p, _)| p).to_uppercase();
     if Registry::default().get(&first).is_some() {
         finding
             .help
-            .push(format!("attributes are set with the protocol in capitals: -D {first}.…"));
+            .push(format!("to set an attribute, write the protocol in upper case: -D {first}.…"));
     }
 }
 
@@ -193,6 +202,6 @@ fn finish(mut config: Config, session: Session) -> Result<Config, ConfigError> {
     Ok(config)
 }
 
-fn refused(session: Session) -> ConfigError {
+fn load_error(session: Session) -> ConfigError {
     ConfigError::File(Box::new(ConfigReport::new(session.into_findings())))
 }

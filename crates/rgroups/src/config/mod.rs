@@ -1,9 +1,14 @@
-//! Configuration: a preset or a file, changed attribute by attribute.
+//! Stack configuration: presets, XML and TOML files, and per-attribute overrides.
 //!
-//! A file passes through [`files`] (which finds it and what it includes), [`xml`] or [`toml`] (text to
-//! elements with places), [`assemble`] (elements to a plan; [`property`], [`units`], [`names`] and
-//! [`ignored_attributes`] say what the words mean) and [`cross`] (what does not fit together). All of them report
-//! into one [`source::Session`], which ends as a [`ConfigReport`].
+//! A file is loaded in four stages:
+//!
+//! 1. [`files`] locates the file and its includes.
+//! 2. [`xml`] or [`toml`] parses the text into elements with source spans.
+//! 3. [`assemble`] builds a stack plan from the elements. It uses [`property`], [`units`],
+//!    [`names`] and [`ignored_attributes`] to interpret names and values.
+//! 4. [`cross`] checks the protocols and their attributes against each other.
+//!
+//! All stages add their diagnostics to one [`source::Session`], which becomes a [`ConfigReport`].
 
 mod assemble;
 mod bind_rule;
@@ -45,73 +50,84 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Which protocols a channel uses, and how. Data: cheap to clone, usable for any number of
-/// channels.
+/// The protocol stack of a channel and the attributes of each protocol.
+///
+/// A `Config` is plain data. It is cheap to clone and can be used for any number of channels.
 #[derive(Clone, Debug)]
 pub struct Config {
     plan: StackPlan,
-    /// Where values came from that are not those of `base`.
+    /// The origin of each overridden value, by protocol and attribute.
     origins: BTreeMap<(String, String), String>,
-    /// What the other values are.
+    /// The origin of all other values: `preset` or `default`.
     base: &'static str,
     report: Arc<ConfigReport>,
 }
 
-/// One effective value of a configuration.
+/// The effective value of one attribute, as returned by [`Config::explain`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Setting {
-    /// The protocol.
+    /// The protocol name.
     pub protocol: String,
-    /// The attribute.
+    /// The attribute name.
     pub attribute: String,
-    /// Its value, as text.
+    /// The value, formatted as text.
     pub value: String,
-    /// Where it came from: `preset`, `default`, `derived` (from another value), `set` (by the
-    /// program), or a place: `udp.xml:9`, `-D MFC.max_credits=2M`.
+    /// The origin of the value: `preset`, `default`, `derived` (from another attribute), `set` (by
+    /// the program), or a source location such as `udp.xml:9` or `-D MFC.max_credits=2M`.
     pub origin: String,
-    /// What it means.
+    /// The description of the attribute.
     pub doc: String,
 }
 
 impl Config {
-    /// Datagrams with IP multicast: members of one network find each other. The stack of JGroups'
-    /// `udp.xml`, and compatible with it.
+    /// Returns the UDP preset, in which members on the same network discover each other by IP
+    /// multicast.
+    ///
+    /// The stack corresponds to JGroups' `udp.xml` and interoperates with it.
     #[must_use]
     pub fn udp() -> Self {
         Self::from_plan(StackPlan::udp())
     }
 
-    /// Streams, for networks without multicast: members find each other by these addresses, of
-    /// which one that answers is enough. The stack of JGroups' `tcp.xml`, and compatible with it.
+    /// Returns the TCP preset, for networks without IP multicast.
+    ///
+    /// Members discover each other by contacting `initial_hosts`; one responding host is enough.
+    /// The stack corresponds to JGroups' `tcp.xml` and interoperates with it.
     #[must_use]
     pub fn tcp(initial_hosts: impl IntoIterator<Item = Endpoint>) -> Self {
         Self::from_plan(StackPlan::tcp(initial_hosts))
     }
 
-    /// As [`Config::udp`], with windows of unacknowledged messages in place of credits. The stack of
-    /// JGroups' `udp-new.xml`, and compatible with it. Receivers keep nothing for others: when a
-    /// member dies, some may have its last messages and others not.
+    /// Like [`Config::udp`], but limits senders with windows of unacknowledged messages instead of
+    /// credits.
+    ///
+    /// The stack corresponds to JGroups' `udp-new.xml` and interoperates with it. Receivers do not
+    /// retain messages for retransmission to other members, so the last messages of a crashed
+    /// member may reach only some of the surviving members.
     #[must_use]
     pub fn udp_new() -> Self {
         Self::from_plan(StackPlan::udp_new())
     }
 
-    /// As [`Config::tcp`], with windows of unacknowledged messages in place of credits. The stack of
-    /// JGroups' `tcp-new.xml`, and compatible with it. Receivers keep nothing for others, as with
-    /// [`Config::udp_new`].
+    /// Like [`Config::tcp`], but limits senders with windows of unacknowledged messages instead of
+    /// credits.
+    ///
+    /// The stack corresponds to JGroups' `tcp-new.xml` and interoperates with it. As with
+    /// [`Config::udp_new`], receivers do not retain messages for other members.
     #[must_use]
     pub fn tcp_new(initial_hosts: impl IntoIterator<Item = Endpoint>) -> Self {
         Self::from_plan(StackPlan::tcp_new(initial_hosts))
     }
 
-    /// All members in this process; no socket is opened. For tests and demonstrations.
+    /// Returns a preset for tests and demonstrations, in which all members run in this process and
+    /// no socket is opened.
     #[must_use]
     pub fn in_process() -> Self {
         Self::from_plan(StackPlan::in_process())
     }
 
-    /// A plan made by hand.
+    /// Creates a configuration from a hand-built plan.
     #[must_use]
     pub fn from_plan(plan: StackPlan) -> Self {
         Self { plan, ..Self::empty("preset") }
@@ -121,42 +137,56 @@ impl Config {
         Self { plan: StackPlan::default(), origins: BTreeMap::new(), base, report: Arc::default() }
     }
 
-    /// Reads a file: TOML if its name ends in `.toml`, else XML as JGroups reads it, with the
-    /// protocols and attributes that JGroups' files have. All mistakes are reported at once.
+    /// Loads a configuration file.
+    ///
+    /// A file whose name ends in `.toml` is parsed as TOML. Any other file is parsed as JGroups
+    /// XML, with JGroups' protocol and attribute names.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::File`] with all problems found in the file.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         ConfigLoader::new().load_file(path)
     }
 
-    /// Reads the text of an XML file.
+    /// Loads a configuration from XML text.
     pub fn from_xml(text: &str) -> Result<Self, ConfigError> {
         ConfigLoader::new().load_xml(text)
     }
 
-    /// Reads the text of a TOML file.
+    /// Loads a configuration from TOML text.
     pub fn from_toml(text: &str) -> Result<Self, ConfigError> {
         ConfigLoader::new().load_toml(text)
     }
 
-    /// A file by its path, or a preset by its name (`udp`, `tcp.xml` …) if there is no such file.
-    /// To define properties or to set attributes beside it: [`ConfigLoader`].
+    /// Loads the file at the path `name`, or the preset of that name (such as `udp` or `tcp.xml`)
+    /// if no such file exists.
+    ///
+    /// Use [`ConfigLoader`] to define properties or override attributes while loading.
     pub fn load(name: &str) -> Result<Self, ConfigError> {
         ConfigLoader::new().load(name)
     }
 
-    /// What was doubtful or worth knowing when it was loaded.
+    /// Returns the warnings and notes produced while loading this configuration.
     #[must_use]
     pub fn report(&self) -> &ConfigReport {
         &self.report
     }
 
-    /// The plan.
+    /// Returns the stack plan.
     #[must_use]
     pub fn plan(&self) -> &StackPlan {
         &self.plan
     }
 
-    /// Sets one attribute of one protocol, checked at once: `set("UDP", "bind_port", "7800")`.
-    /// Names are those of JGroups; units too (`500ms`, `4M`).
+    /// Sets one attribute of one protocol, for example `set("UDP", "bind_port", "7800")`.
+    ///
+    /// Names and units (`500ms`, `4M`) follow JGroups.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stack has no such protocol, the protocol has no such attribute, or the value
+    /// cannot be parsed.
     pub fn set(
         mut self,
         protocol: &str,
@@ -170,14 +200,20 @@ impl Config {
         let resolved = kind.and_then(|info| units::resolved(info.kind, value));
         self.plan
             .set(protocol, attribute, resolved.as_deref().unwrap_or(value))
-            .map_err(|p| mistake(protocol, p))?;
+            .map_err(|p| config_error(protocol, p))?;
         let name = self.plan.find(protocol).map_or("", ProtocolConfig::name);
         self.origins.insert((name.to_owned(), attribute.to_owned()), "set".to_owned());
         Ok(self)
     }
 
-    /// With the protocol `name` and its defaults directly above `below`, which is in the stack:
-    /// `insert_above("GMS", "PRIMARY")`. Whether it fits there is seen by [`Config::check`].
+    /// Inserts the protocol `name` with its default attributes directly above `below`, for example
+    /// `insert_above("GMS", "PRIMARY")`.
+    ///
+    /// The position is validated later, by [`Config::check`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if `name` is unknown or `below` is not in the stack.
     pub fn insert_above(mut self, below: &str, name: &str) -> Result<Self, ConfigError> {
         let unknown = |name: &str, all: &[ProtocolConfig]| ConfigError::UnknownProtocol {
             protocol: name.to_owned(),
@@ -194,17 +230,24 @@ impl Config {
         Ok(self)
     }
 
-    /// With the protocol `name` and its defaults on top of the stack: `on_top("COUNTER")`.
+    /// Adds the protocol `name` with its default attributes at the top of the stack, for example
+    /// `on_top("COUNTER")`.
     pub fn on_top(self, name: &str) -> Result<Self, ConfigError> {
         match self.plan.protocols.last().map(ProtocolConfig::name) {
             Some(top) => self.insert_above(top, name),
-            None => Err(ConfigError::Stack(vec![format!("nothing to put {name} on")])),
+            None => Err(ConfigError::Stack(vec![format!("cannot add {name}: the stack is empty")])),
         }
     }
 
-    /// With SEQUENCER, which makes all members deliver all multicasts in the same order, below the
-    /// fragmentation. All members of a cluster need it. `NAKACK2.retain_limit` is doubled, for one member
-    /// then multicasts for all. A stack that has SEQUENCER stays as it is.
+    /// Inserts SEQUENCER below FRAG2, so that all members deliver all multicasts in the same order.
+    ///
+    /// Every member of the cluster needs SEQUENCER. `NAKACK2.retain_limit` is doubled because one
+    /// member then multicasts on behalf of all. A stack that already has SEQUENCER is returned
+    /// unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stack has no FRAG2.
     pub fn with_total_order(mut self) -> Result<Self, ConfigError> {
         const ABOVE: &str = "FRAG2";
         if self.plan.find("SEQUENCER").is_some() {
@@ -214,7 +257,7 @@ impl Config {
             Registry::default().get("SEQUENCER").filter(|_| self.plan.find(ABOVE).is_some());
         let Some(sequencer) = sequencer else {
             return Err(ConfigError::Stack(vec![format!(
-                "SEQUENCER belongs below {ABOVE}, which is not in the stack"
+                "cannot add SEQUENCER below {ABOVE}: the stack has no {ABOVE}"
             )]));
         };
         self.plan = self.plan.insert_below(ABOVE, sequencer);
@@ -224,15 +267,21 @@ impl Config {
         Ok(self)
     }
 
-    /// As [`Config::with_total_order`], and this member delivers a multicast only when every member has it
-    /// (`SEQUENCER.uniform`, docs/guide/total-order.md). Costs two more message delays. The others need SEQUENCER only.
+    /// Like [`Config::with_total_order`], but this member delivers a multicast only after every
+    /// member has received it (`SEQUENCER.uniform`, see docs/guide/total-order.md).
+    ///
+    /// This adds two message delays. The other members only need SEQUENCER.
     pub fn with_uniform_order(self) -> Result<Self, ConfigError> {
         self.with_total_order()?.set("SEQUENCER", "uniform", "true")
     }
 
-    /// With this protocol for states, in the place of the one there is: `STATE` (in parts, for states
-    /// of any size), `STATE_SOCK` (over a connection of its own) or `STATE_TRANSFER` (in one
-    /// message; what the presets have). All members of a cluster need the same one.
+    /// Replaces the state transfer protocol, or adds one if the stack has none.
+    ///
+    /// Every member of the cluster must use the same protocol. `name` is one of:
+    ///
+    /// - `STATE`: transfers a state of any size in chunks.
+    /// - `STATE_SOCK`: transfers the state over a dedicated connection.
+    /// - `STATE_TRANSFER`: transfers the state in one message. The presets use this protocol.
     pub fn with_state_protocol(mut self, name: &str) -> Result<Self, ConfigError> {
         const NAMES: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];
         let known = NAMES.into_iter().find(|n| n.eq_ignore_ascii_case(name));
@@ -250,19 +299,20 @@ impl Config {
         Ok(self)
     }
 
-    /// The names of the protocols, from the bottom of the stack up.
+    /// Returns the protocol names, from the bottom of the stack up.
     #[must_use]
     pub fn protocols(&self) -> Vec<&'static str> {
         self.plan.protocols.iter().map(ProtocolConfig::name).collect()
     }
 
-    /// The name of the transport: `UDP`, `TCP` or `SHARED_LOOPBACK`.
+    /// Returns the name of the transport: `UDP`, `TCP` or `SHARED_LOOPBACK`.
     #[must_use]
     pub fn transport(&self) -> Option<&'static str> {
         self.plan.transport().map(|t| t.name())
     }
 
-    /// All effective values, from the bottom of the stack up.
+    /// Returns the effective value of every attribute, from the bottom of the stack up. The
+    /// `diag.*` attributes of the transport come last.
     #[must_use]
     pub fn explain(&self) -> Vec<Setting> {
         let mut all = Vec::new();
@@ -293,11 +343,15 @@ impl Config {
         all
     }
 
-    /// What does not fit together, as far as that can be told without starting.
+    /// Validates the stack as far as possible without starting a member. Warnings are logged.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Stack`] if protocols or attributes conflict.
     pub fn check(&self) -> Result<(), ConfigError> {
         let (warnings, errors): (Vec<PlanProblem>, Vec<PlanProblem>) =
             self.plan.validate().into_iter().partition(PlanProblem::is_warning);
-        // The report of a file has these too, with places.
+        // The report of a loaded file contains the same warnings, with source locations.
         let reported = self.report.findings();
         for w in warnings.iter().filter(|_| reported.is_empty()) {
             tracing::warn!("{w}");
@@ -313,43 +367,51 @@ impl Config {
         if errors.is_empty() { Ok(()) } else { Err(problems(&errors)) }
     }
 
-    /// The address that the transport binds to, and why it is that one; `None` if the stack needs
-    /// none.
+    /// Returns the address that the transport binds to and the rule that selected it, or `None` if
+    /// the stack opens no sockets.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no local address matches `bind_addr`, or if the configuration mixes IPv4 and IPv6.
     pub fn bind_choice(&self) -> Result<Option<BindChoice>, ConnectError> {
-        let asked = match self.plan.transport() {
+        let requested = match self.plan.transport() {
             Some(TransportConfig::Udp(c)) => c.bind_addr,
             Some(TransportConfig::Tcp(c)) => c.bind_addr,
             Some(TransportConfig::InProcess(_)) | None => return Ok(None),
         };
-        let choice = self.choose(asked.as_ref())?;
+        let choice = self.choose(requested.as_ref())?;
         let mixed: Vec<String> = self
             .other_addresses()
             .into_iter()
             .filter(|(_, ip)| ip.is_ipv4() != choice.ip.is_ipv4())
             .map(|(attribute, ip)| {
                 format!(
-                    "{attribute}={ip}, but the member binds to {choice}: members of a group use \
-                     one version of IP, both IPv4 or both IPv6"
+                    "{attribute}={ip} and the bind address {choice} have different IP versions: \
+                     use either IPv4 or IPv6 for the whole group"
                 )
             })
             .collect();
         if mixed.is_empty() { Ok(Some(choice)) } else { Err(ConfigError::Stack(mixed).into()) }
     }
 
-    /// The address that `asked` means, if it says anything.
-    pub(crate) fn place(&self, asked: Option<&BindAddr>) -> Result<Option<IpAddr>, ConnectError> {
-        let choice = asked.map(|asked| self.choose(Some(asked))).transpose()?;
-        Ok(choice.map(|c| bind::Place::from(&c).ip))
+    /// Resolves an optional `bind_addr` attribute to an address.
+    pub(crate) fn resolve_bind_addr(
+        &self,
+        requested: Option<&BindAddr>,
+    ) -> Result<Option<IpAddr>, ConnectError> {
+        let choice = requested.map(|requested| self.choose(Some(requested))).transpose()?;
+        Ok(choice.map(|c| bind::LocalIp::from(&c).ip))
     }
 
-    fn choose(&self, asked: Option<&BindAddr>) -> Result<BindChoice, ConnectError> {
+    fn choose(&self, requested: Option<&BindAddr>) -> Result<BindChoice, ConnectError> {
         let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
-        choose_bind_addr(asked.map(BindAddr::as_str), version).map_err(|e| {
+        choose_bind_addr(requested.map(BindAddr::as_str), version).map_err(|e| {
             ConnectError::NoAddress { asked: e.asked, reasons: e.reasons, found: e.found }
         })
     }
 
-    /// Addresses that are written out; the member's own must be of the same version of IP.
+    /// Returns the literal multicast and peer addresses. The bind address must have the same IP
+    /// version.
     fn other_addresses(&self) -> Vec<(&'static str, IpAddr)> {
         let udp = self.plan.config::<UdpConfig>().filter(|c| c.ip_mcast).and_then(|c| c.mcast_addr);
         let mping = self.plan.config::<MpingConfig>().and_then(|c| c.mcast_addr);
@@ -360,27 +422,27 @@ impl Config {
         groups.into_iter().flatten().chain(hosts).collect()
     }
 
-    /// What the driver must bind for this configuration.
+    /// Returns the sockets that the driver must bind for this configuration.
     pub(crate) fn net_plan(&self, connect_timeout: Duration) -> Result<NetPlan, ConnectError> {
         let size = |s: rgroups_core::types::attributes::ByteSize| {
             usize::try_from(s.0).unwrap_or(usize::MAX)
         };
         let choice = self.bind_choice()?;
-        let place = choice.as_ref().map(bind::Place::from);
-        let endpoint = match (self.plan.transport(), place) {
-            (Some(TransportConfig::Udp(c)), Some(place)) => TransportPlan::Udp(UdpPlan {
-                place,
+        let local_ip = choice.as_ref().map(bind::LocalIp::from);
+        let endpoint = match (self.plan.transport(), local_ip) {
+            (Some(TransportConfig::Udp(c)), Some(local_ip)) => TransportPlan::Udp(UdpPlan {
+                local_ip,
                 port: c.bind_port,
                 port_range: c.port_range,
-                group: c.group(place.ip),
+                group: c.group(local_ip.ip),
                 ttl: c.ip_ttl,
                 ucast_recv_buf: size(c.ucast_recv_buf_size),
                 ucast_send_buf: size(c.ucast_send_buf_size),
                 mcast_recv_buf: size(c.mcast_recv_buf_size),
                 external: External { addr: c.external_addr, port: c.external_port },
             }),
-            (Some(TransportConfig::Tcp(c)), Some(place)) => TransportPlan::Tcp(ListenPlan {
-                place,
+            (Some(TransportConfig::Tcp(c)), Some(local_ip)) => TransportPlan::Tcp(ListenPlan {
+                local_ip,
                 port: c.bind_port,
                 port_range: c.port_range,
                 recv_buf: size(c.recv_buf_size),
@@ -393,50 +455,45 @@ impl Config {
                 return Err(ConnectError::Config(problems(&[PlanProblem::NoTransport])));
             }
         };
-        let beacon = place.map(|place| self.beacon(place)).transpose()?.flatten();
-        Ok(NetPlan {
-            endpoint,
-            listeners: self.plan.listeners().collect(),
-            beacon,
-            connect_timeout,
-        })
+        let mping = local_ip.map(|local_ip| self.mping(local_ip)).transpose()?.flatten();
+        Ok(NetPlan { endpoint, listeners: self.plan.listeners().collect(), mping, connect_timeout })
     }
 
-    /// The sockets of MPING, if the stack has it; on the transport's interface unless another one
-    /// is asked for.
-    fn beacon(&self, transport: bind::Place) -> Result<Option<MpingPlan>, ConnectError> {
+    /// Returns the socket plan of MPING, if the stack has it. MPING uses the transport's interface
+    /// unless it has its own `bind_addr`.
+    fn mping(&self, transport: bind::LocalIp) -> Result<Option<MpingPlan>, ConnectError> {
         let Some(c) = self.plan.config::<MpingConfig>() else { return Ok(None) };
-        let place = match &c.bind_addr {
-            Some(asked) => bind::Place::from(&self.choose(Some(asked))?),
+        let local_ip = match &c.bind_addr {
+            Some(requested) => bind::LocalIp::from(&self.choose(Some(requested))?),
             None => transport,
         };
-        Ok(Some(MpingPlan { place, group: c.group(place.ip), ttl: c.ip_ttl }))
+        Ok(Some(MpingPlan { local_ip, group: c.group(local_ip.ip), ttl: c.ip_ttl }))
     }
 
-    /// Where a member looks for others, in words. `place`: where it is itself.
-    pub(crate) fn asked(&self, place: IpAddr) -> String {
-        let mut asked = Vec::new();
+    /// Describes, for the log, where a member bound to `local_ip` searches for other members.
+    pub(crate) fn discovery_targets(&self, local_ip: IpAddr) -> String {
+        let mut targets = Vec::new();
         for p in &self.plan.protocols {
             if p.get::<PingConfig>().is_some() {
-                let group = self.plan.config::<UdpConfig>().and_then(|c| c.group(place));
-                asked.extend(group.map(|group| format!("multicast {group}")));
+                let group = self.plan.config::<UdpConfig>().and_then(|c| c.group(local_ip));
+                targets.extend(group.map(|group| format!("multicast {group}")));
             } else if let Some(c) = p.get::<MpingConfig>() {
-                asked.push(format!("multicast {}", c.group(place)));
+                targets.push(format!("multicast {}", c.group(local_ip)));
             } else if let Some(c) = p.get::<TcpPingConfig>() {
                 let hosts = c.initial_hosts.iter().map(ToString::to_string);
                 let hosts = hosts.collect::<Vec<_>>().join(", ");
-                asked.push(format!("{hosts} and the {} ports above each", c.port_range));
+                targets.push(format!("{hosts} and the {} ports above each", c.port_range));
             } else if p.get::<LocalPingConfig>().is_some() {
-                asked.push("this process".into());
+                targets.push("this process".into());
             } else if p.provider().is_some() {
-                asked.push(p.name().into());
+                targets.push(p.name().into());
             }
         }
-        if asked.is_empty() { "nobody".into() } else { asked.join(", ") }
+        if targets.is_empty() { "none".into() } else { targets.join(", ") }
     }
 }
 
-fn mistake(protocol: &str, p: PlanProblem) -> ConfigError {
+fn config_error(protocol: &str, p: PlanProblem) -> ConfigError {
     match p {
         PlanProblem::NoSuchProtocol { name, nearest } => {
             ConfigError::UnknownProtocol { protocol: name, suggestion: nearest.map(str::to_owned) }

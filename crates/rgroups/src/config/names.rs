@@ -1,55 +1,55 @@
-//! Names of protocols: those that exist here, those that stand for one that does, and those that
-//! JGroups has and this does not.
+//! Resolves protocol names: implemented protocols, their aliases, and JGroups protocols that
+//! rgroups does not implement.
 
 use rgroups_core::plan::{ProtocolConfig, Registry};
 use rgroups_core::types::attributes::nearest;
 
-/// What a name in a file means here.
+/// The result of resolving a protocol name.
 #[derive(Clone, Debug)]
-pub(super) enum Standing {
-    /// The protocol exists.
-    Here(ProtocolConfig),
-    /// Another one does the same, with the same messages.
-    As {
-        /// That one.
+pub(super) enum Resolution {
+    /// The protocol is implemented.
+    Implemented(ProtocolConfig),
+    /// An implemented protocol has the same function and wire format.
+    Alias {
+        /// The substitute.
         config: ProtocolConfig,
-        /// Why it does.
+        /// Why the protocols are interchangeable.
         why: &'static str,
     },
-    /// The old flow control, which was divided in two.
+    /// The legacy FC protocol, which was split into MFC and UFC.
     FlowControl,
-    /// It has no messages of its own and no effect that would be missed.
+    /// A protocol that sends no messages and can safely be omitted.
     Passive {
-        /// What it does in JGroups.
+        /// The function of the protocol in JGroups.
         why: &'static str,
     },
-    /// JGroups has it.
-    NotYet {
-        /// A protocol here that serves the same purpose, with other messages.
+    /// A JGroups protocol that rgroups does not implement.
+    Unimplemented {
+        /// An implemented protocol with the same purpose but a different wire format.
         instead: Option<&'static str>,
     },
-    /// Nobody has it.
+    /// Neither rgroups nor JGroups has this protocol.
     Unknown {
-        /// The nearest name.
+        /// The most similar known name.
         nearest: Option<String>,
     },
 }
 
-/// Protocols that speak as another one does.
-const SAME: [(&str, &str, &str); 2] = [
-    ("TCP_NIO2", "TCP", "both frame messages alike; non-blocking sockets are used in any case"),
-    ("LOCAL_PING", "SHARED_LOOPBACK_PING", "both find members of the same process"),
+/// Aliases, as (name, substitute, reason).
+const ALIASES: [(&str, &str, &str); 2] = [
+    ("TCP_NIO2", "TCP", "both use the same framing, and sockets are always non-blocking"),
+    ("LOCAL_PING", "SHARED_LOOPBACK_PING", "both discover members in the same process"),
 ];
 
-/// Protocols that only watch.
+/// Protocols that can be omitted, with their function in JGroups.
 const PASSIVE: [(&str, &str); 3] = [
-    ("RED", "drops unicasts of the own queue at random before it is full; queues are bounded here"),
-    ("STATS", "counts messages; counters are always kept here"),
-    ("TIME", "measures how long messages take through the stack"),
+    ("RED", "randomly drops unicasts before the send queue fills; rgroups bounds its queues"),
+    ("STATS", "counts messages; rgroups always collects statistics"),
+    ("TIME", "only measures the time that messages spend in the stack"),
 ];
 
-/// The other protocols of JGroups, and what serves the same purpose here.
-const OTHERS: [(&str, Option<&str>); 67] = [
+/// Unimplemented JGroups protocols, each with an optional alternative.
+const UNIMPLEMENTED: [(&str, Option<&str>); 67] = [
     ("ASYM_ENCRYPT", None),
     ("AUTH", None),
     ("AZURE_PING", None),
@@ -119,17 +119,17 @@ const OTHERS: [(&str, Option<&str>); 67] = [
     ("TUNNEL", None),
 ];
 
-/// Packages of JGroups that may stand in front of a name.
+/// JGroups package prefixes that may precede a protocol name.
 const PACKAGES: [&str; 6] = ["pbcast.", "relay.", "dns.", "raft.", "azure.", "mongo."];
 
-/// The name without its Java package.
+/// Strips the Java package from a protocol name.
 pub(super) fn plain(name: &str) -> &str {
     let name = name.strip_prefix("org.jgroups.protocols.").unwrap_or(name);
     PACKAGES.iter().find_map(|p| name.strip_prefix(p)).unwrap_or(name)
 }
 
-/// The name as JGroups' files have it.
-pub(super) fn of_jgroups(name: &str) -> String {
+/// Returns the protocol name as it appears in JGroups' files.
+pub(super) fn jgroups_name(name: &str) -> String {
     match name {
         "NAKACK2" | "GMS" | "STABLE" | "STATE_TRANSFER" | "STATE" | "STATE_SOCK" => {
             format!("pbcast.{name}")
@@ -138,36 +138,36 @@ pub(super) fn of_jgroups(name: &str) -> String {
     }
 }
 
-/// What `name` means here. Case matters, as in JGroups.
-pub(super) fn standing(registry: &Registry, name: &str) -> Standing {
-    let here = |name| registry.get(name).filter(|c| c.name() == name);
+/// Resolves a protocol name. Names are case-sensitive, as in JGroups.
+pub(super) fn resolve(registry: &Registry, name: &str) -> Resolution {
+    let lookup = |name| registry.get(name).filter(|c| c.name() == name);
     let name = plain(name);
-    if let Some(config) = here(name) {
-        return Standing::Here(config);
+    if let Some(config) = lookup(name) {
+        return Resolution::Implemented(config);
     }
-    if let Some((_, other, why)) = SAME.iter().find(|(n, ..)| *n == name)
-        && let Some(config) = here(other)
+    if let Some((_, other, why)) = ALIASES.iter().find(|(n, ..)| *n == name)
+        && let Some(config) = lookup(other)
     {
-        return Standing::As { config, why };
+        return Resolution::Alias { config, why };
     }
     if name == "FC" {
-        return Standing::FlowControl;
+        return Resolution::FlowControl;
     }
     if let Some((_, why)) = PASSIVE.iter().find(|(n, _)| *n == name) {
-        return Standing::Passive { why };
+        return Resolution::Passive { why };
     }
-    if let Some((_, instead)) = OTHERS.iter().find(|(n, _)| *n == name) {
-        return Standing::NotYet { instead: *instead };
+    if let Some((_, instead)) = UNIMPLEMENTED.iter().find(|(n, _)| *n == name) {
+        return Resolution::Unimplemented { instead: *instead };
     }
-    Standing::Unknown { nearest: near(registry, name) }
+    Resolution::Unknown { nearest: near(registry, name) }
 }
 
 fn near(registry: &Registry, name: &str) -> Option<String> {
     let known = registry.iter().map(ProtocolConfig::name);
     let known = known
-        .chain(SAME.iter().map(|(n, ..)| *n))
+        .chain(ALIASES.iter().map(|(n, ..)| *n))
         .chain(PASSIVE.iter().map(|(n, _)| *n))
-        .chain(OTHERS.iter().map(|(n, _)| *n));
+        .chain(UNIMPLEMENTED.iter().map(|(n, _)| *n));
     nearest(&name.to_uppercase(), known).map(str::to_owned)
 }
 
@@ -176,10 +176,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packages_in_front_of_a_name_do_not_matter() {
+    fn package_prefixes_are_ignored() {
         for name in ["GMS", "pbcast.GMS", "org.jgroups.protocols.pbcast.GMS"] {
             assert!(
-                matches!(standing(&Registry::default(), name), Standing::Here(c) if c.name() == "GMS"),
+                matches!(resolve(&Registry::default(), name), Resolution::Implemented(c) if c.name() == "GMS"),
                 "{name}"
             );
         }
@@ -187,26 +187,29 @@ mod tests {
     }
 
     #[test]
-    fn a_protocol_that_only_jgroups_has_is_told_from_a_slip() {
+    fn unimplemented_protocol_differs_from_typo() {
         assert!(matches!(
-            standing(&Registry::default(), "FD_SOCK"),
-            Standing::NotYet { instead: Some("FD_SOCK2") }
+            resolve(&Registry::default(), "FD_SOCK"),
+            Resolution::Unimplemented { instead: Some("FD_SOCK2") }
         ));
-        let slips = [("PNIG", "PING"), ("ping", "PING"), ("FD_SOK2", "FD_SOCK2")];
-        for (slip, meant) in slips {
-            let Standing::Unknown { nearest } = standing(&Registry::default(), slip) else {
-                panic!("{slip} is unknown")
+        let typos = [("PNIG", "PING"), ("ping", "PING"), ("FD_SOK2", "FD_SOCK2")];
+        for (typo, intended) in typos {
+            let Resolution::Unknown { nearest } = resolve(&Registry::default(), typo) else {
+                panic!("{typo} is unknown")
             };
-            assert_eq!(nearest.as_deref(), Some(meant));
+            assert_eq!(nearest.as_deref(), Some(intended));
         }
     }
 
     #[test]
-    fn what_stands_for_another_exists() {
-        for (name, ..) in SAME {
-            assert!(matches!(standing(&Registry::default(), name), Standing::As { .. }), "{name}");
+    fn aliases_and_alternatives_are_implemented() {
+        for (name, ..) in ALIASES {
+            assert!(
+                matches!(resolve(&Registry::default(), name), Resolution::Alias { .. }),
+                "{name}"
+            );
         }
-        for (_, instead) in OTHERS {
+        for (_, instead) in UNIMPLEMENTED {
             assert!(instead.is_none_or(|i| Registry::default().get(i).is_some()), "{instead:?}");
         }
     }

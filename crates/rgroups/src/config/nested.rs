@@ -1,10 +1,12 @@
-//! The nested blocks of FORK and RELAY: stacks of fork channels, and sites with their bridges.
-//! Neither exists here yet; their form is checked all the same, so that a file is known to be right.
+//! Validation of the nested blocks of FORK (fork channel stacks) and RELAY (sites and bridges).
+//!
+//! Neither protocol is implemented yet. The structure of the blocks is still checked, so that
+//! mistakes in a file are reported.
 
 use super::names;
 use super::source::{Element, Session};
 
-/// Checks the block of a protocol that has one.
+/// Checks the nested block of a FORK or RELAY element.
 pub(super) fn check(session: &mut Session, e: &Element) {
     match names::plain(&e.name.text) {
         "FORK" => e.children.iter().for_each(|c| forks(session, c)),
@@ -15,34 +17,35 @@ pub(super) fn check(session: &mut Session, e: &Element) {
     }
 }
 
-/// What a file with such a block at its root is, if it is one.
+/// If the root element of a file is a FORK or RELAY block, checks it and returns a description for
+/// the error message.
 pub(super) fn root(session: &mut Session, e: &Element) -> Option<&'static str> {
     match e.name.text.as_str() {
         "fork-stacks" => {
             forks(session, e);
-            Some("the stacks of FORK, to be named by its attribute config")
+            Some("it defines fork stacks; reference this file in the config attribute of FORK")
         }
         "RelayConfiguration" => {
             sites(session, e);
-            Some("the sites of RELAY, to be named by its attribute config")
+            Some("it defines sites; reference this file in the config attribute of RELAY")
         }
         _ => None,
     }
 }
 
 fn misplaced(session: &mut Session, inner: &Element, outer: &Element, expected: &str) {
-    let message = format!("<{}> inside of <{}>", inner.name.text, outer.name.text);
+    let message = format!("unexpected <{}> inside <{}>", inner.name.text, outer.name.text);
     session.error("RG0115", inner.name.at, message).label = format!("expected <{expected}>");
 }
 
 fn required(session: &mut Session, e: &Element, attribute: &str) {
     if e.attribute(attribute).is_none() {
-        let message = format!("<{}> has no attribute {attribute:?}", e.name.text);
+        let message = format!("<{}> is missing the attribute {attribute:?}", e.name.text);
         session.error("RG0115", e.name.at, message);
     }
 }
 
-/// The only kind of children that an element may have.
+/// Returns the children called `name`, and reports every other child as an error.
 fn children<'a>(session: &mut Session, e: &'a Element, name: &str) -> Vec<&'a Element> {
     for c in e.children.iter().filter(|c| c.name.text != name) {
         misplaced(session, c, e, name);
@@ -52,7 +55,7 @@ fn children<'a>(session: &mut Session, e: &'a Element, name: &str) -> Vec<&'a El
 
 fn forks(session: &mut Session, e: &Element) {
     if e.name.text != "fork-stacks" {
-        let message = format!("<{}> inside of <FORK>", e.name.text);
+        let message = format!("unexpected <{}> inside <FORK>", e.name.text);
         session.error("RG0115", e.name.at, message).label = "expected <fork-stacks>".into();
         return;
     }
@@ -64,7 +67,7 @@ fn forks(session: &mut Session, e: &Element) {
 
 fn sites(session: &mut Session, e: &Element) {
     if e.name.text != "RelayConfiguration" {
-        let message = format!("<{}> inside of RELAY", e.name.text);
+        let message = format!("unexpected <{}> inside RELAY", e.name.text);
         session.error("RG0115", e.name.at, message).label = "expected <RelayConfiguration>".into();
         return;
     }
@@ -95,7 +98,7 @@ fn sites(session: &mut Session, e: &Element) {
 mod tests {
     use crate::{ConfigError, ConfigLoader};
 
-    fn told(block: &str) -> Vec<String> {
+    fn messages(block: &str) -> Vec<String> {
         let text = format!("<config><UDP/>{block}</config>");
         match ConfigLoader::new().load_xml(&text) {
             Err(ConfigError::File(r)) => {
@@ -106,19 +109,22 @@ mod tests {
     }
 
     #[test]
-    fn blocks_of_fork_are_checked() {
+    fn fork_blocks_are_validated() {
         let good = "<FORK><fork-stacks><fork-stack id='a'><config><X/></config></fork-stack>\
                     </fork-stacks></FORK>";
-        assert_eq!(told(good), ["FORK does not exist here yet"]);
+        assert_eq!(messages(good), ["FORK is not implemented in rgroups"]);
         let wrong = "<FORK><fork-stacks><fork-stack><stack/></fork-stack></fork-stacks></FORK>";
         assert_eq!(
-            told(wrong)[1..],
-            ["<fork-stack> has no attribute \"id\"", "<stack> inside of <fork-stack>",]
+            messages(wrong)[1..],
+            [
+                "<fork-stack> is missing the attribute \"id\"",
+                "unexpected <stack> inside <fork-stack>",
+            ]
         );
     }
 
     #[test]
-    fn blocks_of_relay_are_checked() {
+    fn relay_blocks_are_validated() {
         let block = |inner: &str| {
             format!(
                 "<relay.RELAY3 site='a'><RelayConfiguration><sites><site name='a'>{inner}</site>\
@@ -126,11 +132,14 @@ mod tests {
             )
         };
         let good = block("<bridges><bridge config='b.xml'/></bridges>");
-        assert_eq!(told(&good), ["RELAY3 does not exist here yet"]);
+        assert_eq!(messages(&good), ["RELAY3 is not implemented in rgroups"]);
         let wrong = block("<bridges><bridge/></bridges><forwards><forward to='x'/></forwards>");
         assert_eq!(
-            told(&wrong)[1..],
-            ["<bridge> has no attribute \"config\"", "<forward> has no attribute \"gateway\"",]
+            messages(&wrong)[1..],
+            [
+                "<bridge> is missing the attribute \"config\"",
+                "<forward> is missing the attribute \"gateway\"",
+            ]
         );
     }
 }

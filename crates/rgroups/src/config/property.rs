@@ -1,29 +1,31 @@
-//! Properties in values: `${first,second:default}` stands for the first of the names that has a
-//! value, or the default. Definitions come before the environment.
+//! Property substitution in attribute values.
+//!
+//! `${first,second:default}` expands to the value of the first name that is set, or else to the
+//! default. Explicit definitions take precedence over environment variables.
 
 use std::collections::BTreeMap;
 
-/// Defaults may contain further properties, so deep.
+/// Maximum nesting depth of properties inside defaults.
 const MAX_DEPTH: usize = 16;
 
-/// Where properties get their values.
+/// The sources of property values: explicit definitions and, optionally, the environment.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Properties {
     defined: BTreeMap<String, String>,
     environment: bool,
 }
 
-/// A value with its properties replaced.
+/// The result of property substitution.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Expanded {
     pub(super) text: String,
-    /// Where pieces of it came from, such as `-D jgroups.bind_addr`.
+    /// The origins of the substituted values, such as `-D jgroups.bind_addr`.
     pub(super) from: Vec<String>,
-    /// Names without a value and without a default.
+    /// Properties that have neither a value nor a default.
     pub(super) missing: Vec<String>,
 }
 
-/// A `${` without its `}`.
+/// The error for a `${` without a matching `}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unclosed;
 
@@ -40,23 +42,23 @@ impl Properties {
         self.defined.insert(name.to_owned(), value.to_owned());
     }
 
-    /// The names that were defined.
+    /// Returns the names of the explicitly defined properties.
     pub(super) fn defined(&self) -> impl Iterator<Item = &str> {
         self.defined.keys().map(String::as_str)
     }
 
-    /// The value of a property, and where it came from.
+    /// Returns the value of a property and a description of its origin.
     pub(super) fn get(&self, name: &str) -> Option<(String, String)> {
         if let Some(v) = self.defined.get(name) {
             return Some((v.clone(), format!("-D {name}")));
         }
-        // A name with `=` or NUL is none of the environment, and asking would panic.
-        let askable = self.environment && !name.is_empty() && !name.contains(['=', '\0']);
-        let value = askable.then(|| std::env::var(name).ok()).flatten()?;
+        // An environment variable name cannot be empty or contain `=` or NUL.
+        let use_environment = self.environment && !name.is_empty() && !name.contains(['=', '\0']);
+        let value = use_environment.then(|| std::env::var(name).ok()).flatten()?;
         Some((value, format!("the environment variable {name}")))
     }
 
-    /// Replaces the properties in `text`.
+    /// Substitutes the properties in `text`.
     pub(super) fn expand(&self, text: &str) -> Result<Expanded, Unclosed> {
         let mut out = Expanded::default();
         self.expand_into(text, &mut out, 0)?;
@@ -97,7 +99,7 @@ impl Properties {
     }
 }
 
-/// The names of all properties in a text, those in defaults included.
+/// Returns the names of all properties in `text`, including those nested in defaults.
 pub(super) fn names(text: &str) -> Vec<String> {
     let mut all = Vec::new();
     for piece in text.split("${").skip(1) {
@@ -107,7 +109,7 @@ pub(super) fn names(text: &str) -> Vec<String> {
     all
 }
 
-/// Where the `}` is that closes a property whose inside starts here.
+/// Returns the offset of the `}` that closes a property. `inner` is the text after its `${`.
 fn closing(inner: &str) -> Option<usize> {
     let (mut depth, mut dollar) = (0usize, false);
     for (i, c) in inner.char_indices() {
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_name_with_a_value_wins_and_a_default_fills_in() {
+    fn first_defined_name_wins_over_default() {
         assert_eq!(expand("${x,b,a:9}").text, "2");
         assert_eq!(expand("${x,y: 9 }").text, "9");
         assert_eq!(expand("<${a}-${b}>").text, "<1-2>");
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_may_have_properties_and_colons() {
+    fn defaults_may_contain_properties_and_colons() {
         assert_eq!(expand("${x:${y:${b:3}}}").text, "2");
         assert_eq!(
             expand("${x:match-interface:eth0,fd00::1}").text,
@@ -151,25 +153,25 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_value_is_named() {
+    fn undefined_properties_are_reported() {
         let e = expand("${x,y}");
         assert_eq!((e.text.as_str(), e.missing), ("", vec!["x,y".to_owned()]));
         assert_eq!(expand("${x:}"), Expanded::default());
     }
 
     #[test]
-    fn the_origin_of_a_value_is_told() {
+    fn property_origin_is_recorded() {
         assert_eq!(expand("${b}").from, ["-D b"]);
     }
 
     #[test]
-    fn a_brace_that_is_never_closed_is_an_error() {
+    fn unclosed_property_is_an_error() {
         assert_eq!(Properties::default().expand("${a"), Err(Unclosed));
         assert_eq!(Properties::default().expand("${a:${b}"), Err(Unclosed));
     }
 
     #[test]
-    fn all_names_are_listed() {
+    fn names_include_nested_properties() {
         assert_eq!(names("${a,b:${c}}${d:1}"), ["a", "b", "c", "d"]);
     }
 }

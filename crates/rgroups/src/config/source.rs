@@ -1,33 +1,33 @@
-//! The texts that a configuration comes from, and places in them.
+//! Configuration source texts, spans within them, and the collection of diagnostics.
 
 use crate::types::config_report::{Diagnostic, Excerpt, Location, Severity};
 use std::path::PathBuf;
 
-/// At most so many findings are kept.
+/// Maximum number of diagnostics kept.
 const MAX_FINDINGS: usize = 500;
 
-/// How a text is written, which decides what its units mean.
+/// The format of a source, which determines how units are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// As JGroups reads it.
+    /// XML. Units are interpreted as in JGroups.
     Xml,
-    /// Units are exact.
+    /// TOML. Units are exact.
     Toml,
-    /// A definition of the command line or of the program; units are exact.
+    /// An override from the command line or the program. Units are exact.
     Define,
 }
 
-/// One text.
+/// One source text.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) name: String,
     pub(super) text: String,
     pub(super) form: Form,
-    /// Where files that it includes are looked for.
+    /// The directory that is searched first for included files.
     pub(super) folder: Option<PathBuf>,
 }
 
-/// A piece of a text, in bytes.
+/// A byte range in a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) source: usize,
@@ -35,7 +35,7 @@ pub(super) struct Span {
     pub(super) end: usize,
 }
 
-/// Text with the place it was written at.
+/// A string with its source location.
 #[derive(Clone, Debug)]
 pub(super) struct Text {
     pub(super) text: String,
@@ -46,11 +46,11 @@ pub(super) struct Text {
 #[derive(Clone, Debug)]
 pub(super) struct Attribute {
     pub(super) name: Text,
-    /// The value as written.
+    /// The value before property substitution.
     pub(super) value: Text,
 }
 
-/// One element: a protocol, or a part of its nested configuration.
+/// A protocol element, or an element of its nested configuration.
 #[derive(Clone, Debug)]
 pub(super) struct Element {
     pub(super) name: Text,
@@ -64,7 +64,7 @@ impl Element {
     }
 }
 
-/// What is being read: its texts, and what was found in them so far.
+/// The state of one load: the sources and the diagnostics reported so far.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) sources: Vec<Source>,
@@ -72,7 +72,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Adds a text; its number.
+    /// Adds a source and returns its index.
     pub(super) fn add(&mut self, source: Source) -> usize {
         self.sources.push(source);
         self.sources.len() - 1
@@ -114,7 +114,7 @@ impl Session {
     ) -> &mut Diagnostic {
         let rank = at.map_or((usize::MAX, 0), |s| (s.source, s.start));
         let (place, excerpt) = at.map_or((None, None), |s| self.locate(s));
-        // Whoever has so many mistakes reads the first ones.
+        // At the limit, keep the earliest diagnostics and overwrite the last one.
         self.findings.truncate(MAX_FINDINGS - 1);
         self.findings.push(Diagnostic {
             severity,
@@ -140,13 +140,13 @@ impl Session {
         self.findings
     }
 
-    /// The line on which a piece starts, from 1.
+    /// Returns the 1-based line on which a span starts.
     pub(super) fn line(&self, at: Span) -> usize {
         let text = &self.sources[at.source].text;
         text.as_bytes()[..at.start].iter().filter(|b| **b == b'\n').count() + 1
     }
 
-    /// `udp.xml:9`.
+    /// Formats the origin of a span, such as `udp.xml:9`.
     pub(super) fn origin(&self, at: Span) -> String {
         let source = &self.sources[at.source];
         match source.form {
@@ -155,15 +155,18 @@ impl Session {
         }
     }
 
-    /// `(GMS is on line 18)`, with the file if it is another one.
-    pub(super) fn beside(&self, what: &str, other: Span, at: Span) -> String {
+    /// Formats a reference to a related location, such as `(GMS is on line 18)`.
+    ///
+    /// Includes the file name if `other` is in a different source than `at`. Returns an empty
+    /// string if both are on the same line.
+    pub(super) fn beside(&self, subject: &str, other: Span, at: Span) -> String {
         let line = self.line(other);
         if other.source == at.source && line == self.line(at) {
             String::new()
         } else if other.source == at.source {
-            format!("   ({what} is on line {line})")
+            format!("   ({subject} is on line {line})")
         } else {
-            format!("   ({what} is in {}:{line})", self.sources[other.source].name)
+            format!("   ({subject} is in {}:{line})", self.sources[other.source].name)
         }
     }
 

@@ -1,9 +1,9 @@
-//! Tests of configurations made in the program.
+//! Tests of configurations that are built in code.
 
 use super::*;
 
 #[test]
-fn a_slip_in_a_name_is_refused_with_a_suggestion() {
+fn misspelled_name_is_rejected_with_suggestion() {
     let e = Config::udp().set("UDP", "bind_prot", "1").expect_err("no such attribute");
     assert_eq!(e.to_string(), "UDP has no attribute \"bind_prot\" (did you mean \"bind_port\"?)");
     let e = Config::udp().set("UDPP", "bind_port", "1").expect_err("no such protocol");
@@ -11,13 +11,13 @@ fn a_slip_in_a_name_is_refused_with_a_suggestion() {
 }
 
 #[test]
-fn a_value_that_cannot_be_read_is_refused() {
+fn unparsable_value_is_rejected() {
     let e = Config::udp().set("UDP", "bind_port", "high").expect_err("no number");
     assert!(matches!(e, ConfigError::BadValue { .. }), "{e}");
 }
 
 #[test]
-fn explain_tells_value_and_origin() {
+fn explain_reports_value_and_origin() {
     let c = Config::udp().set("UDP", "bind_port", "7800").expect("valid");
     let all = c.explain();
     let port = all.iter().find(|s| s.attribute == "bind_port").expect("listed");

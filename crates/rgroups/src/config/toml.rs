@@ -1,4 +1,5 @@
-//! Reads the TOML form: `[[stack]]` once per protocol, lowest first, with the names of JGroups.
+//! Parser for the TOML format: one `[[stack]]` table per protocol, from the bottom of the stack up,
+//! with JGroups' protocol and attribute names.
 //!
 //! ```toml
 //! [[stack]]
@@ -13,7 +14,7 @@
 use super::source::{Attribute, Element, Session, Span, Text};
 use toml_edit::{ArrayOfTables, Document, Item, Table, TableLike, Value};
 
-/// Reads a whole text into a tree like the one of an XML file.
+/// Parses a source into the same element tree as the XML parser.
 pub(super) fn parse(session: &mut Session, source: usize) -> Option<Element> {
     let text = session.sources[source].text.clone();
     let document = match Document::parse(text.clone()) {
@@ -54,10 +55,8 @@ impl Reader<'_> {
                 _ => {
                     let at = self.span(root.key(key).and_then(toml_edit::Key::span));
                     let finding =
-                        self.session.error("RG0106", at, format!("unknown entry {key:?}"));
-                    finding
-                        .help
-                        .push("a file consists of [[stack]] tables, one per protocol".into());
+                        self.session.error("RG0106", at, format!("unknown top-level key {key:?}"));
+                    finding.help.push("write one [[stack]] table per protocol".into());
                 }
             }
         }
@@ -75,8 +74,8 @@ impl Reader<'_> {
                 let at = self.span(table.span());
                 let first_line = at.end.min(at.start + "[[stack]]".len());
                 let at = Span { end: first_line, ..at };
-                let finding = self.session.error("RG0106", at, "[[stack]] without a protocol");
-                finding.label = "write protocol = \"…\" or include = \"…\" below it".into();
+                let finding = self.session.error("RG0106", at, "[[stack]] table has no protocol");
+                finding.label = "add protocol = \"…\" or include = \"…\" to this table".into();
                 continue;
             };
             let mut kind = attributes.remove(i);
@@ -92,7 +91,7 @@ impl Reader<'_> {
         }
     }
 
-    /// All values of a table; those of tables inside of it have dots in their names.
+    /// Collects all values of a table. Keys of nested tables are joined with dots.
     fn attributes(&mut self, table: &dyn TableLike, prefix: &str, out: &mut Vec<Attribute>) {
         for (key, item) in table.iter() {
             let at = self.span(table.key(key).and_then(toml_edit::Key::span));
@@ -104,7 +103,7 @@ impl Reader<'_> {
             let value = item.as_value().and_then(|v| self.value(v));
             let Some(value) = value else {
                 let message =
-                    format!("{} is neither text, number, truth nor a list of text", name.text);
+                    format!("{} must be a string, number, boolean or array of strings", name.text);
                 self.session.error("RG0106", at, message);
                 continue;
             };
@@ -117,7 +116,7 @@ impl Reader<'_> {
         let text = match v {
             Value::String(s) => s.value().clone(),
             Value::Integer(n) => n.value().to_string(),
-            // As it is written: 0.10 stays 0.10.
+            // Keep the original spelling, so that 0.10 stays 0.10.
             Value::Float(_) => self.text.get(at.start..at.end)?.to_owned(),
             Value::Boolean(b) => b.value().to_string(),
             Value::Array(list) => {

@@ -1,29 +1,31 @@
-//! What values mean. XML files mean what they mean to JGroups, oddities included, and a warning
-//! says so where that is hardly what was meant; elsewhere units are exact.
+//! Interpretation of attribute values.
+//!
+//! Values in XML files are parsed exactly as JGroups parses them, including its quirks, with a
+//! warning where the result is probably unintended. Units from all other sources are exact.
 
 use rgroups_core::Endpoint;
 use rgroups_core::types::attributes::{AttrValue, ByteSize};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// A value as the protocol's configuration reads it, and what is odd about it.
+/// A value normalized for the protocol's attribute parser, with an optional warning.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Meaning {
+pub(super) struct ParsedValue {
     pub(super) text: String,
-    pub(super) oddity: Option<Oddity>,
+    pub(super) quirk: Option<Quirk>,
 }
 
-/// A value that means something else than it says.
+/// A warning about a value that JGroups parses in a surprising way.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Oddity {
+pub(super) struct Quirk {
     pub(super) message: String,
     pub(super) help: String,
 }
 
-/// The value of an attribute of this kind in an XML file. `None` if JGroups would not read it.
-pub(super) fn as_jgroups(kind: &str, value: &str) -> Option<Meaning> {
+/// Parses an XML attribute value of the given kind. Returns `None` if JGroups would reject it.
+pub(super) fn as_jgroups(kind: &str, value: &str) -> Option<ParsedValue> {
     if kind == <bool as AttrValue>::KIND {
-        return Some(truth(value));
+        return Some(boolean(value));
     }
     if kind == <Duration as AttrValue>::KIND {
         return time(value);
@@ -34,59 +36,59 @@ pub(super) fn as_jgroups(kind: &str, value: &str) -> Option<Meaning> {
     {
         return number(value);
     }
-    Some(Meaning { text: value.to_owned(), oddity: None })
+    Some(ParsedValue { text: value.to_owned(), quirk: None })
 }
 
-/// Everything but "true" is false.
-fn truth(value: &str) -> Meaning {
-    let meant = value.eq_ignore_ascii_case("true");
-    let plain = meant || value.eq_ignore_ascii_case("false");
-    let oddity = (!plain).then(|| Oddity {
-        message: format!("{value:?} means false here, as in JGroups"),
+/// Parses a boolean. Every value other than "true" is false.
+fn boolean(value: &str) -> ParsedValue {
+    let parsed = value.eq_ignore_ascii_case("true");
+    let plain = parsed || value.eq_ignore_ascii_case("false");
+    let quirk = (!plain).then(|| Quirk {
+        message: format!("{value:?} is parsed as false, as in JGroups"),
         help: "write true or false".into(),
     });
-    Meaning { text: meant.to_string(), oddity }
+    ParsedValue { text: parsed.to_string(), quirk }
 }
 
-/// A number with a unit of bytes: the letter alone counts, whatever follows it.
-fn number(value: &str) -> Option<Meaning> {
+/// Parses a number with an optional size unit. Only the unit's first letter is significant.
+fn number(value: &str) -> Option<ParsedValue> {
     let t = value.trim().to_ascii_lowercase();
     let units = [('k', 1e3, 1024u64), ('m', 1e6, 1 << 20), ('g', 1e9, 1 << 30)];
     let unit = units.into_iter().find_map(|(c, factor, exact)| Some((t.find(c)?, factor, exact)));
     let (digits, factor) = unit.map_or((t.as_str(), 1.0), |(i, factor, _)| (&t[..i], factor));
     let n: f64 = digits.trim().parse().ok().filter(|n: &f64| n.is_finite() && *n >= 0.0)?;
     let bytes = (n * factor) as u64;
-    let oddity = unit.and_then(|(i, _, exact)| {
+    let quirk = unit.and_then(|(i, _, exact)| {
         let (letter, after) = (&t[i..=i], &t[i + 1..]);
         match after {
             "" | "b" => None,
-            "ib" => Some(Oddity {
+            "ib" => Some(Quirk {
                 message: format!(
-                    "{value:?} means {} bytes here, as in JGroups ({letter} is tested before \
-                     {letter}ib)",
+                    "{value:?} is parsed as {} bytes, as in JGroups, which reads {letter}ib as \
+                     {letter}",
                     grouped(bytes)
                 ),
                 help: format!(
-                    "in TOML files it means {}; write {}{} in XML to say what you mean",
+                    "in a TOML file it is {} bytes; in XML, write {}{} to avoid the ambiguity",
                     grouped((n * exact as f64) as u64),
                     digits.trim(),
                     letter.to_ascii_uppercase()
                 ),
             }),
-            _ => Some(Oddity {
+            _ => Some(Quirk {
                 message: format!(
-                    "{value:?} means {} here, as in JGroups: {after:?} behind the unit is ignored",
+                    "{value:?} is parsed as {}, as in JGroups: the suffix {after:?} is ignored",
                     grouped(bytes)
                 ),
                 help: format!("write {}{}", digits.trim(), letter.to_ascii_uppercase()),
             }),
         }
     });
-    Some(Meaning { text: bytes.to_string(), oddity })
+    Some(ParsedValue { text: bytes.to_string(), quirk })
 }
 
-/// A time; JGroups has no less than a millisecond.
-fn time(value: &str) -> Option<Meaning> {
+/// Parses a duration and truncates it to milliseconds, as JGroups does.
+fn time(value: &str) -> Option<ParsedValue> {
     let t = value.trim().to_ascii_lowercase();
     let units = [("ms", 1.0), ("s", 1e3), ("m", 60e3), ("h", 3.6e6), ("d", 86.4e6)];
     let unit = units.into_iter().find_map(|(u, factor)| Some((t.find(u)?, u.len(), factor)));
@@ -95,26 +97,26 @@ fn time(value: &str) -> Option<Meaning> {
     let n: f64 = digits.trim().parse().ok().filter(|n: &f64| n.is_finite() && *n >= 0.0)?;
     let exact = n * factor;
     let ms = exact as u64;
-    let oddity = if exact - exact.floor() > 1e-6 && exact < 1e12 {
-        Some(Oddity {
-            message: format!("{value:?} means {ms} ms here, as in JGroups, which has no fractions"),
-            help: "in TOML files it is exact".into(),
+    let quirk = if exact - exact.floor() > 1e-6 && exact < 1e12 {
+        Some(Quirk {
+            message: format!("{value:?} is truncated to {ms} ms, as in JGroups"),
+            help: "use a TOML file for fractions of a millisecond".into(),
         })
     } else if after.is_empty() {
         None
     } else {
-        Some(Oddity {
+        Some(Quirk {
             message: format!(
-                "{value:?} means {} ms here, as in JGroups: {after:?} behind the unit is ignored",
+                "{value:?} is parsed as {} ms, as in JGroups: the suffix {after:?} is ignored",
                 grouped(ms)
             ),
-            help: "units are ms, s, m, h and d".into(),
+            help: "valid units are ms, s, m, h and d".into(),
         })
     };
-    Some(Meaning { text: format!("{ms}ms"), oddity })
+    Some(ParsedValue { text: format!("{ms}ms"), quirk })
 }
 
-/// `64 000`.
+/// Formats a number with thousands separators, as in `64 000`.
 fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::new();
@@ -127,7 +129,8 @@ fn grouped(n: u64) -> String {
     out
 }
 
-/// Resolves the value of an attribute that holds one IP address, if it is a known host name. Blocks.
+/// If the attribute holds one IP address and `value` is a resolvable host name, returns the
+/// address. Blocks on the lookup.
 pub(super) fn resolved(kind: &str, value: &str) -> Option<String> {
     if kind != <IpAddr as AttrValue>::KIND || IpAddr::parse(value).is_some() {
         return None;
@@ -146,16 +149,16 @@ mod tests {
 
     fn bytes(value: &str) -> Option<(String, bool)> {
         let m = as_jgroups(<ByteSize as AttrValue>::KIND, value)?;
-        Some((m.text, m.oddity.is_some()))
+        Some((m.text, m.quirk.is_some()))
     }
 
     fn ms(value: &str) -> Option<(String, bool)> {
         let m = as_jgroups(<Duration as AttrValue>::KIND, value)?;
-        Some((m.text, m.oddity.is_some()))
+        Some((m.text, m.quirk.is_some()))
     }
 
     #[test]
-    fn units_of_bytes_are_thousands_whatever_follows_the_letter() {
+    fn xml_size_units_are_always_decimal() {
         let cases = [
             ("64000", "64000", false),
             ("64K", "64000", false),
@@ -166,8 +169,8 @@ mod tests {
             ("0.5m", "500000", false),
             ("4Megs", "4000000", true),
         ];
-        for (given, meant, odd) in cases {
-            assert_eq!(bytes(given), Some((meant.to_owned(), odd)), "{given}");
+        for (given, parsed, has_quirk) in cases {
+            assert_eq!(bytes(given), Some((parsed.to_owned(), has_quirk)), "{given}");
         }
         for wrong in ["", "k", "-1", "4X", "1.2.3M", "NaN"] {
             assert_eq!(bytes(wrong), None, "{wrong}");
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_whole_milliseconds() {
+    fn xml_durations_truncate_to_milliseconds() {
         let cases = [
             ("500", "500ms", false),
             ("1.5s", "1500ms", false),
@@ -184,8 +187,8 @@ mod tests {
             ("0.5ms", "0ms", true),
             ("5min", "300000ms", true),
         ];
-        for (given, meant, odd) in cases {
-            assert_eq!(ms(given), Some((meant.to_owned(), odd)), "{given}");
+        for (given, parsed, has_quirk) in cases {
+            assert_eq!(ms(given), Some((parsed.to_owned(), has_quirk)), "{given}");
         }
         for wrong in ["", "soon", "1m30s", "-5s"] {
             assert_eq!(ms(wrong), None, "{wrong}");
@@ -193,10 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_not_true_is_false() {
-        let truth = |v| as_jgroups(<bool as AttrValue>::KIND, v).expect("read");
-        assert_eq!(truth("TRUE").text, "true");
-        let yes = truth("yes");
-        assert_eq!((yes.text.as_str(), yes.oddity.is_some()), ("false", true));
+    fn xml_booleans_other_than_true_are_false() {
+        let boolean = |v| as_jgroups(<bool as AttrValue>::KIND, v).expect("read");
+        assert_eq!(boolean("TRUE").text, "true");
+        let yes = boolean("yes");
+        assert_eq!((yes.text.as_str(), yes.quirk.is_some()), ("false", true));
     }
 }

@@ -1,6 +1,6 @@
-//! Writes stacks in either form: what is in effect, or a file as it was written.
+//! Serializes a stack as XML or TOML, either from an effective configuration or from a parsed file.
 
-use super::assemble::with_defaults_of_jgroups;
+use super::assemble::with_jgroups_defaults;
 use super::load::ConfigLoader;
 use super::source::{Attribute, Element, Form, Session};
 use super::{Config, ignored_attributes, names, units};
@@ -11,14 +11,16 @@ use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, ByteSize}
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-/// A stack file as it was written: with what it includes, but with its properties in place. For
-/// [conversion](StackFile::to_toml) from one form to the other.
+/// A stack that can be written as [XML](StackFile::to_xml) or [TOML](StackFile::to_toml).
+///
+/// [`ConfigLoader::read`] creates one from a file, with includes expanded and `${...}` properties
+/// left unsubstituted. [`Config::stack`] creates one from a configuration.
 #[derive(Clone, Debug)]
 pub struct StackFile {
     protocols: Vec<Entry>,
 }
 
-/// One protocol, or a part of a nested block.
+/// A protocol, or an element of a nested block.
 #[derive(Clone, Debug)]
 struct Entry {
     name: String,
@@ -26,7 +28,7 @@ struct Entry {
     children: Vec<Entry>,
 }
 
-/// One attribute with its text in both forms.
+/// An attribute with its value in both formats.
 #[derive(Clone, Debug)]
 struct Written {
     name: String,
@@ -35,7 +37,8 @@ struct Written {
 }
 
 impl ConfigLoader {
-    /// Reads a file or preset without loading it.
+    /// Parses a file or preset without building or validating a stack, for conversion to another
+    /// format.
     pub fn read(&self, name: &str) -> Result<StackFile, ConfigError> {
         let (session, elements) = self.elements(name)?;
         let protocols = elements.iter().map(|e| entry(self, &session, e, true)).collect();
@@ -47,26 +50,26 @@ fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: boo
     let protocol = names::plain(&e.name.text);
     let written = |a: &Attribute| {
         let name =
-            if is_protocol { ignored_attributes::of_jgroups(&a.name.text) } else { &a.name.text };
+            if is_protocol { ignored_attributes::jgroups_name(&a.name.text) } else { &a.name.text };
         let form = session.sources[a.value.at.source].form;
         let (xml, toml) = both_forms(loader, kind(protocol, name), form, &a.value.text);
         Written { name: name.to_owned(), xml, toml }
     };
     Entry {
-        name: if is_protocol { names::of_jgroups(protocol) } else { e.name.text.clone() },
+        name: if is_protocol { names::jgroups_name(protocol) } else { e.name.text.clone() },
         attributes: e.attributes.iter().map(written).collect(),
         children: e.children.iter().map(|c| entry(loader, session, c, false)).collect(),
     }
 }
 
-/// The kind of an attribute that is read here.
+/// Returns the value kind of an attribute, if rgroups implements the attribute.
 fn kind(protocol: &str, attribute: &str) -> Option<&'static str> {
     let config = Registry::default().get(protocol)?;
     let attributes = config.list();
     attributes.iter().find(|a| a.name == ignored_attributes::renamed(attribute)).map(|a| a.kind)
 }
 
-/// A value that means in both forms what it means in the one it was written in.
+/// Returns the XML and TOML spellings of a value, which both mean what `text` means in `form`.
 fn both_forms(
     loader: &ConfigLoader,
     kind: Option<&str>,
@@ -77,7 +80,7 @@ fn both_forms(
     let (Some(kind), Some(value)) = (kind, loader.expand(text)) else { return same };
     match form {
         Form::Xml => match units::as_jgroups(kind, &value) {
-            Some(m) if m.oddity.is_some() => (text.to_owned(), m.text),
+            Some(m) if m.quirk.is_some() => (text.to_owned(), m.text),
             Some(_) | None => same,
         },
         Form::Toml | Form::Define => {
@@ -91,7 +94,7 @@ fn both_forms(
 }
 
 impl StackFile {
-    /// As an XML file that JGroups reads too.
+    /// Returns the stack as XML in the format of JGroups.
     #[must_use]
     pub fn to_xml(&self) -> String {
         let mut out = String::from("<config xmlns=\"urn:org:jgroups\">\n");
@@ -101,19 +104,20 @@ impl StackFile {
         out + "</config>\n"
     }
 
-    /// As a TOML file. Nested blocks have no such form; a comment says where one was.
+    /// Returns the stack as TOML. Nested blocks cannot be represented and are replaced by a
+    /// comment.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let mut out = String::from("# The lowest protocol comes first.\n");
+        let mut out = String::from("# Protocols are listed from the bottom up.\n");
         for e in &self.protocols {
             let name = names::plain(&e.name);
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(out, "\n[[stack]]\nprotocol = {}", quoted(name));
             for a in &e.attributes {
                 let _ = writeln!(out, "{} = {}", toml_key(&a.name), toml_value(&a.toml));
             }
             if let Some(c) = e.children.first() {
-                let _ = writeln!(out, "# The block <{}> has no TOML form.", c.name);
+                let _ = writeln!(out, "# The block <{}> cannot be represented in TOML.", c.name);
             }
         }
         out
@@ -123,7 +127,7 @@ impl StackFile {
 fn write_xml(out: &mut String, e: &Entry, depth: usize) {
     let indent = "    ".repeat(depth);
     let _ = write!(out, "{indent}<{}", e.name);
-    // Several attributes stand below each other.
+    // Multiple attributes are aligned, one per line.
     let between = match e.attributes.len() {
         0 | 1 => " ".to_owned(),
         _ => format!("\n{indent} {}", " ".repeat(e.name.len() + 1)),
@@ -165,7 +169,7 @@ fn toml_key(name: &str) -> String {
     if name.chars().all(bare) { name.to_owned() } else { quoted(name) }
 }
 
-/// Numbers and truths need no quotes.
+/// Formats a TOML value. Numbers and booleans are not quoted.
 fn toml_value(text: &str) -> String {
     let number = |t: &str| {
         let digits = |d: &str| !d.is_empty() && d.bytes().all(|b| b.is_ascii_digit());
@@ -179,8 +183,8 @@ fn toml_value(text: &str) -> String {
 }
 
 impl Config {
-    /// The stack that is in effect: its protocols, and the values that are not the protocols'
-    /// defaults and do not follow from others.
+    /// Returns the effective stack: the protocols, and the attributes that differ from their
+    /// defaults and are not derived from other attributes.
     #[must_use]
     pub fn stack(&self) -> StackFile {
         let protocols = self.plan.protocols.iter().map(|p| self.entry(p)).collect();
@@ -189,7 +193,7 @@ impl Config {
 
     fn entry(&self, config: &ProtocolConfig) -> Entry {
         let name = config.name();
-        let default = Registry::default().get(name).map(with_defaults_of_jgroups);
+        let default = Registry::default().get(name).map(with_jgroups_defaults);
         let mut attributes = Vec::new();
         for info in config.list() {
             let value = |c: &ProtocolConfig| c.show(info.name);
@@ -204,18 +208,18 @@ impl Config {
             } else {
                 shown.clone()
             };
-            let written = ignored_attributes::of_jgroups(info.name).to_owned();
+            let written = ignored_attributes::jgroups_name(info.name).to_owned();
             attributes.push(Written { name: written, xml, toml: shown });
         }
         if config.transport().is_some() {
             attributes.extend(self.diagnostics());
         }
-        Entry { name: names::of_jgroups(name), attributes, children: Vec::new() }
+        Entry { name: names::jgroups_name(name), attributes, children: Vec::new() }
     }
 }
 
 impl Config {
-    /// The settings of diagnostics, which are attributes of the transport. A passcode is not shown.
+    /// Returns the non-default `diag.*` attributes of the transport, except the passcode.
     fn diagnostics(&self) -> Vec<Written> {
         let (diag, default) = (&self.plan.diag, DiagConfig::default());
         let shown = |info: &AttrInfo| {
@@ -229,7 +233,7 @@ impl Config {
     }
 }
 
-/// `10.0.0.1:7800` as `10.0.0.1[7800]`.
+/// Converts `10.0.0.1:7800` to the JGroups notation `10.0.0.1[7800]`.
 fn bracketed(hosts: &str) -> String {
     let one = |h: &str| match h.parse::<SocketAddr>() {
         Ok(a) => format!("{}[{}]", a.ip(), a.port()),
@@ -243,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_mean_the_same_in_both_forms() {
+    fn conversion_preserves_unit_values() {
         let loader = ConfigLoader::new().without_environment();
         let size = Some(<ByteSize as AttrValue>::KIND);
         let both = |form, text| both_forms(&loader, size, form, text);
@@ -254,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_toml_are_bare_where_they_can_be() {
+    fn toml_numbers_and_booleans_are_unquoted() {
         for (text, value) in [
             ("true", "true"),
             ("0.40", "0.40"),

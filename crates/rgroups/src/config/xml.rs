@@ -1,14 +1,16 @@
-//! Reads XML as JGroups does, with places: comments may be nested and may stand between attributes,
-//! `/ >` ends an element, a backslash takes the next character as it is. Goes on after a mistake
-//! where it can, so that all of them are reported.
+//! An XML parser that records source spans and accepts the same dialect as JGroups.
+//!
+//! Comments may nest and may appear between attributes, `/ >` closes an element, and a backslash
+//! escapes the next character. The parser recovers from errors where it can, so that one run
+//! reports all of them.
 
 use super::source::{Attribute, Element, Session, Span, Text};
 use rgroups_core::types::attributes::nearest;
 
-/// Elements inside elements, so deep.
+/// Maximum nesting depth of elements.
 const MAX_DEPTH: usize = 32;
 
-/// Reads a whole text into the tree of its root element.
+/// Parses a source and returns its root element.
 pub(super) fn parse(session: &mut Session, source: usize) -> Option<Element> {
     let text = session.sources[source].text.clone();
     let mut reader = Reader {
@@ -18,7 +20,7 @@ pub(super) fn parse(session: &mut Session, source: usize) -> Option<Element> {
         session,
         open: Vec::new(),
         root: None,
-        swallowed: false,
+        unbalanced: false,
     };
     reader.document();
     reader.root
@@ -29,19 +31,20 @@ struct Reader<'a> {
     pos: usize,
     source: usize,
     session: &'a mut Session,
-    /// Elements whose end was not seen yet, outermost first.
+    /// Elements that are not closed yet, outermost first.
     open: Vec<Element>,
     root: Option<Element>,
-    /// End tags cannot be right any more: a comment took the rest of the text, or it is too deep.
-    swallowed: bool,
+    /// Whether end tags can no longer be matched, because an unterminated comment consumed the rest
+    /// of the text or the nesting is too deep. Suppresses follow-up errors.
+    unbalanced: bool,
 }
 
-/// How a start tag ends.
+/// The terminator of a start tag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     /// `>`: children follow.
     Open,
-    /// `/>`.
+    /// `/>`: the element is empty.
     Complete,
 }
 
@@ -78,11 +81,11 @@ impl<'a> Reader<'a> {
         }
         self.stray_text(self.rest().len());
         while let Some(element) = self.open.pop() {
-            if !self.swallowed {
+            if !self.unbalanced {
                 let at = element.name.at;
-                let message = format!("<{}> is never closed", element.name.text);
+                let message = format!("unclosed element <{}>", element.name.text);
                 self.session.error("RG0106", at, message).label =
-                    format!("needs </{}>, or /> at its end", element.name.text);
+                    format!("add </{}>, or end the tag with />", element.name.text);
             }
             self.add(element);
         }
@@ -103,7 +106,7 @@ impl<'a> Reader<'a> {
         self.pos = self.rest().find(end).map_or(self.text.len(), |i| self.pos + i + end.len());
     }
 
-    /// Comments nest, as in JGroups.
+    /// Skips a comment. Comments nest, as in JGroups.
     fn comment(&mut self) {
         let start = self.pos;
         let mut depth = 0usize;
@@ -122,15 +125,15 @@ impl<'a> Reader<'a> {
                 self.pos += c.len_utf8();
             } else {
                 let at = self.span(start, start + 4);
-                self.session.error("RG0106", at, "the comment is never closed").label =
-                    "needs -->".into();
-                self.swallowed = true;
+                self.session.error("RG0106", at, "unterminated comment").label =
+                    "missing -->".into();
+                self.unbalanced = true;
                 return;
             }
         }
     }
 
-    fn blanks(&mut self) {
+    fn whitespace(&mut self) {
         loop {
             let rest = self.rest();
             self.pos += rest.len() - rest.trim_start().len();
@@ -153,12 +156,12 @@ impl<'a> Reader<'a> {
             }
             return;
         }
-        if self.swallowed {
+        if self.unbalanced {
             return;
         }
         let message = match self.open.last() {
-            Some(inner) => format!("</{name}> where </{}> is expected", inner.name.text),
-            None => format!("</{name}> closes nothing"),
+            Some(inner) => format!("expected </{}>, found </{name}>", inner.name.text),
+            None => format!("</{name}> has no matching start tag"),
         };
         let other = self.open.last().map(|e| (e.name.text.clone(), e.name.at));
         let beside =
@@ -167,14 +170,14 @@ impl<'a> Reader<'a> {
         finding.beside = beside;
         finding.jgrp = Some("JGRP000004");
         let inner = self.open.last().map(|e| e.name.text.as_str());
-        if let Some(meant) = nearest(name, inner.into_iter()) {
-            finding.label = format!("did you mean </{meant}>?");
+        if let Some(intended) = nearest(name, inner.into_iter()) {
+            finding.label = format!("did you mean </{intended}>?");
             if let Some(element) = self.open.pop() {
                 self.add(element);
             }
             return;
         }
-        // If an outer element has the name, it is that one which ends here.
+        // If an enclosing element has this name, close all elements up to and including it.
         if self.open.iter().any(|e| e.name.text == name) {
             while let Some(element) = self.open.pop() {
                 let found = element.name.text == name;
@@ -192,17 +195,21 @@ impl<'a> Reader<'a> {
         let name = self.word();
         if name.text.is_empty() {
             let at = self.span(tag, tag + 1);
-            self.session.error("RG0106", at, "'<' without the name of an element");
+            self.session.error("RG0106", at, "expected an element name after '<'");
             return;
         }
         let mut element = Element { name, attributes: Vec::new(), children: Vec::new() };
         let end = self.attributes(&mut element);
         let too_deep = self.open.len() >= MAX_DEPTH;
-        if too_deep && !self.swallowed {
-            // What is deeper is taken to be on this level; its end tags tell nothing new.
-            self.swallowed = true;
+        if too_deep && !self.unbalanced {
+            // Deeper elements are flattened to this level, and their end tags are not reported.
+            self.unbalanced = true;
             let at = element.name.at;
-            self.session.error("RG0106", at, format!("elements more than {MAX_DEPTH} deep"));
+            self.session.error(
+                "RG0106",
+                at,
+                format!("elements are nested more than {MAX_DEPTH} deep"),
+            );
         }
         if end == End::Complete || too_deep {
             self.add(element);
@@ -211,7 +218,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Everything up to white space or a character that ends a name.
+    /// Reads a name, up to whitespace or a delimiter.
     fn word(&mut self) -> Text {
         let start = self.pos;
         let stop = |c: char| c.is_whitespace() || matches!(c, '<' | '>' | '/' | '=' | '"' | '\'');
@@ -222,34 +229,34 @@ impl<'a> Reader<'a> {
 
     fn attributes(&mut self, element: &mut Element) -> End {
         loop {
-            self.blanks();
+            self.whitespace();
             let rest = self.rest();
             if rest.starts_with('>') {
                 self.pos += 1;
                 return End::Open;
             }
             if let Some(after) = rest.strip_prefix('/') {
-                let blanks = after.len() - after.trim_start().len();
+                let whitespace = after.len() - after.trim_start().len();
                 if after.trim_start().starts_with('>') {
-                    self.pos += 1 + blanks + 1;
+                    self.pos += 1 + whitespace + 1;
                     return End::Complete;
                 }
                 let at = self.span(self.pos, self.pos + 1);
-                self.session.error("RG0106", at, "'/' without '>' inside an element");
+                self.session.error("RG0106", at, "expected '>' after '/'");
                 self.pos += 1;
                 continue;
             }
             if rest.is_empty() || rest.starts_with('<') {
                 let at = element.name.at;
-                let message = format!("the tag of <{}> does not end", element.name.text);
+                let message = format!("unterminated start tag <{}>", element.name.text);
                 let finding = self.session.error("RG0106", at, message);
-                finding.label = "needs /> or >".into();
+                finding.label = "missing /> or >".into();
                 finding.jgrp = Some("JGRP000004");
                 return End::Complete;
             }
             if rest.starts_with(['=', '"', '\'']) {
                 let at = self.span(self.pos, self.pos + 1);
-                self.session.error("RG0106", at, "expected the name of an attribute");
+                self.session.error("RG0106", at, "expected an attribute name");
                 let next = self.rest().find([' ', '\n', '\t', '>', '<']);
                 self.pos = next.map_or(self.text.len(), |i| self.pos + i);
                 continue;
@@ -260,26 +267,26 @@ impl<'a> Reader<'a> {
 
     fn attribute(&mut self, element: &mut Element) {
         let name = self.word();
-        self.blanks();
+        self.whitespace();
         if !self.rest().starts_with('=') {
-            let message = format!("the attribute {} has no value", name.text);
+            let message = format!("attribute {} has no value", name.text);
             self.session.error("RG0106", name.at, message).label =
                 format!("write {}=\"…\"", name.text);
             return;
         }
         self.pos += 1;
-        self.blanks();
+        self.whitespace();
         let Some(value) = self.value(&name) else { return };
         if name.text.starts_with("xmlns") || name.text.starts_with("xsi:") {
             return;
         }
         if let Some(first) = element.attribute(&name.text) {
             let first = first.name.at;
-            let beside = self.session.beside("the first", first, name.at);
-            let message = format!("{} is given twice in <{}>", name.text, element.name.text);
+            let beside = self.session.beside("the first occurrence", first, name.at);
+            let message = format!("duplicate attribute {} in <{}>", name.text, element.name.text);
             let finding = self.session.error("RG0106", name.at, message);
             finding.beside = beside;
-            finding.label = "remove one".into();
+            finding.label = "remove one of them".into();
             return;
         }
         element.attributes.push(Attribute { name, value });
@@ -292,7 +299,7 @@ impl<'a> Reader<'a> {
             let len = self.rest().find(stop).unwrap_or(self.rest().len());
             self.pos += len;
             let at = if len == 0 { name.at } else { self.span(start, self.pos) };
-            let message = format!("the value of {} is not in quotes", name.text);
+            let message = format!("the value of {} must be quoted", name.text);
             self.session.error("RG0106", at, message).label =
                 format!("write {}=\"{}\"", name.text, &self.text[start..self.pos]);
             return None;
@@ -310,7 +317,7 @@ impl<'a> Reader<'a> {
                 c if c == quote => {
                     let end = inside + i;
                     let raw = &self.text[inside..end];
-                    // The quote that ends this one opens the next value: `a="1` and then `b="2"`.
+                    // This quote opens the next value, as in `a="1` followed by `b="2"`.
                     if raw.contains('\n') && raw.trim_end().ends_with('=') {
                         break;
                     }
@@ -320,9 +327,9 @@ impl<'a> Reader<'a> {
                         let finding = self.session.warn(
                             "RG0110",
                             at,
-                            "backslashes are dropped in XML files, as in JGroups",
+                            "backslashes in XML values are removed, as in JGroups",
                         );
-                        finding.help.push("the TOML form keeps them".into());
+                        finding.help.push("use a TOML file to keep them".into());
                     }
                     return Some(Text { text: unescaped(&text), at });
                 }
@@ -332,7 +339,7 @@ impl<'a> Reader<'a> {
         let at = self.span(start, start + 1);
         let message = format!("the value of {} has no closing quote", name.text);
         self.session.error("RG0106", at, message).label = "opened here".into();
-        // The rest of the line was most likely meant to end the tag, if it looks like that.
+        // Resume at a trailing `>` or `/>` on this line, which most likely ends the tag.
         let len = self.text[inside..].find(['\n', '<']).unwrap_or(self.text.len() - inside);
         let line = self.text[inside..inside + len].trim_end();
         let tag_end = ["/>", ">"].iter().find(|e| line.ends_with(**e)).map_or(0, |e| e.len());
@@ -347,12 +354,12 @@ impl<'a> Reader<'a> {
             self.root = Some(element);
         } else {
             let at = element.name.at;
-            self.session.error("RG0106", at, "a second element outside of the first one");
+            self.session.error("RG0106", at, "the file has more than one root element");
         }
     }
 }
 
-/// The five entities that XML knows without a declaration, and characters by number.
+/// Expands the five predefined XML entities and numeric character references.
 fn unescaped(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -420,44 +427,44 @@ mod tests {
     }
 
     #[test]
-    fn elements_attributes_and_children_are_read() {
-        let (root, mistakes) = read(
+    fn parses_elements_attributes_and_children() {
+        let (root, diagnostics) = read(
             "<?xml version='1.0'?><!DOCTYPE x>\n<a xmlns=\"u\" b='1' c = \"x&lt;y\"><d/>< /a></a>",
         );
         assert_eq!(
-            mistakes,
-            ["2:37 '<' without the name of an element", "2:39 text between elements is ignored"]
+            diagnostics,
+            ["2:37 expected an element name after '<'", "2:39 text between elements is ignored"]
         );
         assert_eq!(shape(&root.expect("read")), "(a b=1 c=x<y(d))");
     }
 
     #[test]
-    fn comments_nest_and_stand_between_attributes() {
-        let (root, mistakes) =
+    fn comments_nest_and_may_separate_attributes() {
+        let (root, diagnostics) =
             read("<!-- one <!-- inner --> still -->\n<a <!--x=\"1\"--> y=\"2\" <!-- z --> / >");
-        assert_eq!(mistakes, [""; 0]);
+        assert_eq!(diagnostics, [""; 0]);
         assert_eq!(shape(&root.expect("read")), "(a y=2)");
     }
 
     #[test]
-    fn reading_goes_on_after_a_mistake() {
-        let (root, mistakes) =
+    fn parser_recovers_after_errors() {
+        let (root, diagnostics) =
             read("<config>\n <b x=1 y=\"2\" z/>\n <c\n <d e=\"5\n  f=\"6\"/>\n</b>\n</config>");
         assert_eq!(
-            mistakes,
+            diagnostics,
             [
-                "2:7 the value of x is not in quotes",
-                "2:15 the attribute z has no value",
-                "3:3 the tag of <c> does not end",
+                "2:7 the value of x must be quoted",
+                "2:15 attribute z has no value",
+                "3:3 unterminated start tag <c>",
                 "4:7 the value of e has no closing quote",
-                "6:1 </b> where </config> is expected",
+                "6:1 expected </config>, found </b>",
             ]
         );
         assert_eq!(shape(&root.expect("read")), "(config(b y=2)(c)(d f=6))");
     }
 
     #[test]
-    fn no_text_makes_the_reader_fail() {
+    fn malformed_xml_does_not_panic() {
         let whole = "<a b=\"${x:1}\"><!-- c --><d e='f&#65;'/></a>é";
         for end in whole.char_indices().map(|(i, _)| i) {
             for start in whole[..end].char_indices().map(|(i, _)| i) {

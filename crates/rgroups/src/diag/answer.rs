@@ -1,4 +1,4 @@
-//! Answers: a line about the member, then one entry per key.
+//! Formatting of probe responses: a header line that identifies the member, then one entry per key.
 
 use super::request::Request;
 use crate::config::Config;
@@ -8,12 +8,12 @@ use crate::types::view::View;
 use rgroups_core::plan::ProtocolConfig;
 use std::net::SocketAddr;
 
-/// An answer fits into a datagram with room to spare.
+/// Maximum length of a response in bytes, safely below the datagram limit.
 const LIMIT: usize = 60_000;
-/// What we present ourselves as, and who we are.
+/// The reported version: the compatible JGroups version, then the rgroups version.
 const VERSION: &str = concat!("5.5.6 (rgroups ", env!("CARGO_PKG_VERSION"), ")");
 
-/// The keys that are understood.
+/// The supported keys.
 const KEYS: &[&str] = &[
     "jmx",
     "jmx=<protocol>[.<attribute>[,<attribute>]]",
@@ -29,7 +29,7 @@ const KEYS: &[&str] = &[
     "cluster=<pattern>",
 ];
 
-/// The operations that can be asked for; none changes anything.
+/// The supported operations. All are read-only.
 const OPERATIONS: &[(&str, &str)] = &[
     ("TP", "printLogicalAddressCache"),
     ("NAKACK2", "printMessages"),
@@ -45,7 +45,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("CHANNEL", "printHeard"),
 ];
 
-/// A member at the time of a question.
+/// The state of a member at the time of a request.
 #[derive(Debug)]
 pub(super) struct Snapshot<'a> {
     pub(super) shared: &'a Shared,
@@ -57,7 +57,7 @@ pub(super) struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
-    /// The answer, cut if it is too long.
+    /// Formats the response, truncated to [`LIMIT`].
     pub(super) fn answer(&self, request: &Request) -> String {
         let name = self.shared.name.escape_debug();
         let cluster = self.shared.cluster.escape_debug();
@@ -78,7 +78,7 @@ impl Snapshot<'_> {
             if text.len() > LIMIT {
                 let end = (0..=LIMIT).rev().find(|i| text.is_char_boundary(*i)).unwrap_or(0);
                 text.truncate(end);
-                text += "\r\n(cut here: ask for less, e.g. one protocol)\r\n";
+                text += "\r\n(response truncated; request fewer keys, e.g. one protocol)\r\n";
                 return text;
             }
         }
@@ -107,7 +107,7 @@ impl Snapshot<'_> {
                 one(format!("\n{}", top_first.join("\n")))
             }
             ("props", _) => self.properties(),
-            // As JGroups: anything else is taken for attributes of a protocol.
+            // As in JGroups, any other key is treated as a query for protocol attributes.
             (_, None) => self.jmx(word),
             (_, Some(_)) => Vec::new(),
         }
@@ -116,14 +116,14 @@ impl Snapshot<'_> {
     fn jmx(&self, which: &str) -> Vec<(String, String)> {
         let (protocol, attributes) = which.split_once('.').unwrap_or((which, ""));
         if let Some((name, _)) = attributes.split_once('=') {
-            let refused = format!("{name} was not changed: questions change nothing here");
+            let refused = format!("{name} was not changed: diagnostics are read-only");
             return vec![(protocol.to_owned(), refused)];
         }
         let wanted: Vec<&str> = attributes.split(',').filter(|a| !a.is_empty()).collect();
         self.attributes(protocol, &wanted)
     }
 
-    /// Every counter, every attribute and what every operation prints.
+    /// Returns all counters and attributes, and the output of all operations.
     fn dump(&self) -> Vec<(String, String)> {
         let mut all = self.attributes("", &[]);
         for operation in self.operations("") {
@@ -132,7 +132,7 @@ impl Snapshot<'_> {
         all
     }
 
-    /// The protocols, and the parts of a member around them that count something.
+    /// Returns the protocol names, followed by the other components that have counters.
     fn layers(&self) -> Vec<&str> {
         let mut all: Vec<&str> = self.inspection.protocols.iter().map(String::as_str).collect();
         for (layer, ..) in &self.inspection.counters {
@@ -143,33 +143,33 @@ impl Snapshot<'_> {
         all
     }
 
-    /// The attributes of the protocols of this name (all, if it is empty) that begin with one of
-    /// `wanted`.
+    /// Returns the attributes of `protocol` whose names start with one of the prefixes in `wanted`.
+    /// An empty `protocol` or `wanted` matches everything.
     fn attributes(&self, protocol: &str, wanted: &[&str]) -> Vec<(String, String)> {
         let transport = self.config.plan().protocols.iter().find(|p| p.transport().is_some());
         let transport = transport.map_or("", ProtocolConfig::name);
         let settings = self.config.explain();
         let mut all = Vec::new();
         for layer in self.layers() {
-            let asked = protocol.is_empty()
+            let selected = protocol.is_empty()
                 || layer.eq_ignore_ascii_case(protocol)
                 || protocol == "TP" && layer == transport;
-            if !asked {
+            if !selected {
                 continue;
             }
             let mut values: Vec<(String, String)> = Vec::new();
             if layer == transport {
-                values.extend(self.of_transport());
+                values.extend(self.transport_values());
             }
             if layer == "GMS" {
-                values.extend(self.of_gms());
+                values.extend(self.gms_values());
             }
             let counters = self.inspection.counters.iter().filter(|(l, ..)| l == layer);
             values.extend(counters.map(|(_, name, n)| (name.clone(), n.to_string())));
             let settings = settings.iter().filter(|s| s.protocol == layer);
             values.extend(settings.map(|s| (s.attribute.clone(), s.value.clone())));
             values.retain(|(n, _)| wanted.is_empty() || wanted.iter().any(|w| n.starts_with(w)));
-            // Stable: what this file adds comes before a counter of the same name.
+            // The sort is stable, so the values added above win over counters of the same name.
             values.sort_by(|a, b| a.0.cmp(&b.0));
             values.dedup_by(|a, b| a.0 == b.0);
             let values: Vec<String> = values
@@ -181,7 +181,7 @@ impl Snapshot<'_> {
         all
     }
 
-    fn of_transport(&self) -> Vec<(String, String)> {
+    fn transport_values(&self) -> Vec<(String, String)> {
         let s = &self.stats;
         let text = |name: &str, value: String| (name.to_owned(), value);
         let numbers = [
@@ -203,7 +203,7 @@ impl Snapshot<'_> {
         all
     }
 
-    fn of_gms(&self) -> Vec<(String, String)> {
+    fn gms_values(&self) -> Vec<(String, String)> {
         let coordinator = self.view.as_ref().map(View::coordinator);
         let label = coordinator.map(|c| self.shared.label(c)).unwrap_or_default();
         vec![
@@ -218,7 +218,7 @@ impl Snapshot<'_> {
         self.view.as_ref().map_or_else(|| "none".to_owned(), |v| self.shared.describe(v))
     }
 
-    /// Where the members are, as Probe asks for it to find them all over TCP.
+    /// Lists the members' physical addresses, which Probe uses to reach all members over TCP.
     fn member_addresses(&self) -> String {
         let members = self.view.as_ref().map_or(&[][..], View::members);
         let at = |m| self.inspection.physical.iter().find(|(p, _)| *p == m).map(|(_, at)| *at);
@@ -246,17 +246,18 @@ impl Snapshot<'_> {
     fn properties(&self) -> Vec<(String, String)> {
         let settings = self.config.explain();
         let of = |layer: &String| {
-            let mine = settings.iter().filter(|s| s.protocol == *layer);
-            let mine = mine.map(|s| format!("{}={}", s.attribute, s.value.escape_debug()));
-            (layer.clone(), mine.collect::<Vec<_>>().join(", "))
+            let own_settings = settings.iter().filter(|s| s.protocol == *layer);
+            let own_settings =
+                own_settings.map(|s| format!("{}={}", s.attribute, s.value.escape_debug()));
+            (layer.clone(), own_settings.collect::<Vec<_>>().join(", "))
         };
         self.inspection.protocols.iter().map(of).collect()
     }
 
     fn operations(&self, protocol: &str) -> Vec<String> {
-        let there = |p: &str| p == "TP" || self.layers().contains(&p);
-        let asked = |p: &str| protocol.is_empty() || p.eq_ignore_ascii_case(protocol);
-        let all = OPERATIONS.iter().filter(|(p, _)| there(p) && asked(p));
+        let present = |p: &str| p == "TP" || self.layers().contains(&p);
+        let selected = |p: &str| protocol.is_empty() || p.eq_ignore_ascii_case(protocol);
+        let all = OPERATIONS.iter().filter(|(p, _)| present(p) && selected(p));
         all.map(|(p, name)| format!("{p}.{name}()")).collect()
     }
 
@@ -275,10 +276,10 @@ impl Snapshot<'_> {
             Some((_, "printStability")) => self.stability(),
             Some((_, "printBlocked")) => self.blocked(),
             Some((_, "printSuspects")) => self.labels(&self.inspection.suspects),
-            Some((_, "printHeard")) => self.heard(),
+            Some((_, "printHeard")) => self.foreign_traffic(),
             Some(("MFC", _)) => credits(&self.inspection.multicast_credits),
             Some(_) => credits(&self.inspection.unicast_credits),
-            None => "there is no such operation here; ask for ops".to_owned(),
+            None => "no such operation; request `ops` for the list".to_owned(),
         };
         vec![(which.to_owned(), format!("\n{value}"))]
     }
@@ -325,15 +326,15 @@ impl Snapshot<'_> {
         members.iter().map(|m| self.shared.label(*m)).collect::<Vec<_>>().join(", ")
     }
 
-    /// Who makes a send wait, and for how long already.
+    /// Lists the members that block a send, and how long it has been blocked.
     fn blocked(&self) -> String {
         let find = |(l, n, _): &&(String, String, u64)| l == "CHANNEL" && n == "blocked_for_ms";
         let ms = self.inspection.counters.iter().find(find).map_or(0, |(.., v)| *v);
         format!("blocked_on={}\nblocked_for_ms={ms}", self.labels(&self.inspection.blocked_on))
     }
 
-    /// What was heard of others.
-    fn heard(&self) -> String {
+    /// Summarizes the foreign traffic received.
+    fn foreign_traffic(&self) -> String {
         let i = &self.inspection;
         let one = |h: &ForeignTraffic| {
             let from = h.from.map(|a| format!(" from {a}")).unwrap_or_default();

@@ -1,17 +1,17 @@
-//! Answers the questions of JGroups' Probe and of `rgroups probe` (WIRE §31): what the protocols
-//! report about themselves, as text.
+//! The diagnostics handler, which serves requests from JGroups' Probe and `rgroups probe` with a
+//! text report of the protocols' state. Corresponds to JGroups' `DiagnosticsHandler`.
 //!
-//! Off by default. When it is on, the group of the diagnostics port is joined on the interface of
-//! the transport only, requests from other networks are answered only if a passcode is asked for,
-//! and requests, answers and their number in a second are bounded. A question never changes
-//! anything.
+//! The handler is disabled by default. When enabled, it joins the diagnostics multicast group only
+//! on the transport's interface (or on `diag.bind_interfaces`), and serves other networks only if a
+//! passcode is configured. Request size, response size and request rate are bounded. All requests
+//! are read-only.
 
 mod answer;
 mod request;
 mod sockets;
 
 use crate::config::Config;
-use crate::driver::command_queue::Request as Inside;
+use crate::driver::command_queue::Request as DriverRequest;
 use crate::driver::shared::{Ended, Shared};
 use crate::types::stats::Inspection;
 use answer::Snapshot;
@@ -28,10 +28,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-/// How long a busy member may take to say how it is.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Maximum time to wait for a busy driver to return an inspection.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A handler that runs; it ends, and its sockets are closed, when this is dropped.
+/// A running diagnostics handler. Dropping it stops the thread and closes the sockets.
 #[derive(Debug)]
 pub(crate) struct Diagnostics {
     stop: Arc<AtomicBool>,
@@ -39,7 +39,7 @@ pub(crate) struct Diagnostics {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the handler knows of its member.
+/// The member that the handler reports on.
 #[derive(Debug)]
 struct Subject {
     member: Weak<Shared>,
@@ -48,11 +48,11 @@ struct Subject {
     stop: Arc<AtomicBool>,
 }
 
-/// Registered only so that it stops when the member ends.
+/// The handler is registered as a service only so that it is dropped when the member ends.
 impl crate::driver::Service for Diagnostics {}
 
 impl Diagnostics {
-    /// Starts the handler of a member if its configuration asks for one.
+    /// Starts the handler if the configuration enables it.
     pub(crate) fn start(
         config: &Config,
         physical: SocketAddr,
@@ -62,9 +62,9 @@ impl Diagnostics {
         if !plan.enabled {
             return Ok(None);
         }
-        // What others are told may be an address of somebody else, who translates.
-        let own = config.bind_choice().ok().flatten().map_or(physical.ip(), |c| c.ip);
-        let mut sockets = Sockets::open(plan, own)?;
+        // Behind NAT, the advertised address is not a local one, so prefer the bind address.
+        let local_ip = config.bind_choice().ok().flatten().map_or(physical.ip(), |c| c.ip);
+        let mut sockets = Sockets::open(plan, local_ip)?;
         let waker = sockets.waker()?;
         let stop = Arc::new(AtomicBool::new(false));
         let subject = Subject {
@@ -83,19 +83,20 @@ impl Diagnostics {
 impl Drop for Diagnostics {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
-        // Without its waker the thread would only be late; it looks at `stop` after each question.
+        // If the wakeup fails, the thread exits later: it checks `stop` after each request.
         let woken = self.waker.wake().is_ok();
         if let Some(thread) = self.thread.take()
             && woken
         {
-            // It may have panicked; then there is nothing left to end.
+            // An error means that the thread panicked and has already exited.
             let _ = thread.join();
         }
     }
 }
 
 impl Subject {
-    /// The answer to a request; `None`: it is not for us, not allowed, or not one.
+    /// Returns the response to a request, or `None` if the request is malformed, unauthorized or
+    /// for another cluster, or if the member cannot respond.
     fn answer(&self, bytes: &[u8]) -> Option<String> {
         let shared = self.member.upgrade()?;
         if *shared.ended.borrow() != Ended::Running {
@@ -123,13 +124,14 @@ impl Subject {
         Some(snapshot.answer(&request))
     }
 
-    /// Asks the driver. Not for ever: the driver waits for this thread when it ends.
+    /// Requests an inspection from the driver. The wait must be bounded, because the driver joins
+    /// this thread when it ends.
     fn inspect(&self, shared: &Shared) -> Option<Inspection> {
         let (reply, mut answer) = oneshot::channel();
-        if !shared.commands.push(Inside::Inspect(reply)) {
+        if !shared.commands.push(DriverRequest::Inspect(reply)) {
             return None;
         }
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + INSPECT_TIMEOUT;
         loop {
             match answer.try_recv() {
                 Ok(i) => return Some(i),

@@ -1,36 +1,38 @@
-//! Requests: words, behind the proof of a passcode where one is asked for.
+//! Parsing of probe requests: whitespace-separated words, preceded by a digest of the passcode if
+//! one is configured.
 
 use sha1::{Digest, Sha1};
 
-/// A request is no longer than this.
+/// Maximum length of a request, in bytes. Longer requests are truncated.
 pub(super) const LIMIT: usize = 10_000;
-/// So many words of it are looked at.
-const MOST_KEYS: usize = 64;
-/// i64, f64 and i32 in front of the digest.
+/// Maximum number of words processed per request.
+const MAX_WORDS: usize = 64;
+/// Length of the i64, f64 and i32 that precede the digest, in bytes.
 const PREFIX: usize = 8 + 8 + 4;
-/// Bytes of the digest.
+/// Length of the SHA-1 digest, in bytes.
 const DIGEST: usize = 20;
 
-/// What is asked.
+/// A probe request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Request {
-    /// Names of clusters that shall answer; `*` stands for anything. All of them must fit.
+    /// Cluster name patterns, in which `*` matches any text. A member responds only if all of them
+    /// match.
     pub(super) clusters: Vec<String>,
-    /// The questions.
+    /// The requested keys.
     pub(super) keys: Vec<String>,
 }
 
 impl Request {
-    /// `None` if it is no text, too long, or does not prove that it knows the passcode.
+    /// Parses a request. Returns `None` if it is not UTF-8 or lacks a valid passcode digest.
     pub(super) fn parse(bytes: &[u8], passcode: Option<&str>) -> Option<Request> {
         let bytes = bytes.get(..LIMIT.min(bytes.len()))?;
         let text = match passcode {
-            Some(passcode) => behind_proof(bytes, passcode)?,
+            Some(passcode) => verify_passcode(bytes, passcode)?,
             None => bytes,
         };
         let text = std::str::from_utf8(text).ok()?;
         let mut request = Request { clusters: Vec::new(), keys: Vec::new() };
-        for word in text.split_whitespace().take(MOST_KEYS) {
+        for word in text.split_whitespace().take(MAX_WORDS) {
             match word.strip_prefix("cluster=") {
                 Some(pattern) => request.clusters.push(pattern.to_owned()),
                 None => request.keys.push(word.to_owned()),
@@ -39,27 +41,28 @@ impl Request {
         Some(request)
     }
 
-    /// Whether members of this cluster shall answer.
+    /// Returns whether members of `cluster` should respond.
     pub(super) fn is_for(&self, cluster: &str) -> bool {
-        self.clusters.iter().all(|p| fits(&p.replace(".*", "*"), cluster))
+        self.clusters.iter().all(|p| matches_pattern(&p.replace(".*", "*"), cluster))
     }
 }
 
-/// What is behind the digest of the passcode. The numbers in front of it do not enter the digest.
-fn behind_proof<'a>(bytes: &'a [u8], passcode: &str) -> Option<&'a [u8]> {
+/// Verifies the passcode digest and returns the bytes after it. The digest does not cover the
+/// numbers that precede it.
+fn verify_passcode<'a>(bytes: &'a [u8], passcode: &str) -> Option<&'a [u8]> {
     let (prefix, rest) = bytes.split_at_checked(PREFIX)?;
     if prefix[16..] != (DIGEST as u32).to_be_bytes() {
         return None;
     }
     let (proof, text) = rest.split_at_checked(DIGEST)?;
-    let ours = Sha1::digest(passcode.as_bytes());
-    // Looks at all bytes, so that the time says nothing.
-    let differences = proof.iter().zip(ours.iter()).fold(0, |all, (a, b)| all | (a ^ b));
+    let expected = Sha1::digest(passcode.as_bytes());
+    // Compare in constant time.
+    let differences = proof.iter().zip(expected.iter()).fold(0, |all, (a, b)| all | (a ^ b));
     (differences == 0).then_some(text)
 }
 
-/// Whether a name fits a pattern in which `*` stands for any text.
-fn fits(pattern: &str, name: &str) -> bool {
+/// Returns whether `name` matches `pattern`, in which `*` matches any text.
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(rest) = parts.next().and_then(|first| name.strip_prefix(first)) else { return false };
     let parts: Vec<&str> = parts.collect();
@@ -78,7 +81,7 @@ fn fits(pattern: &str, name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn with_proof(passcode: &str, text: &str) -> Vec<u8> {
+    fn with_digest(passcode: &str, text: &str) -> Vec<u8> {
         let mut bytes = vec![7; 16];
         bytes.extend(20_u32.to_be_bytes());
         bytes.extend(Sha1::digest(passcode.as_bytes()));
@@ -87,25 +90,34 @@ mod tests {
     }
 
     #[test]
-    fn clusters_are_taken_out_of_the_words() {
+    fn cluster_patterns_are_separated_from_keys() {
         let r = Request::parse(b"jmx=UDP cluster=de*\r\n keys", None).expect("text");
         assert_eq!(r.keys, ["jmx=UDP", "keys"]);
         assert!(r.is_for("demo") && !r.is_for("other"));
     }
 
     #[test]
-    fn a_pattern_may_have_stars_anywhere() {
-        assert!(fits("demo", "demo") && !fits("demo", "demos") && !fits("demo", "a demo"));
-        assert!(fits("*", "") && fits("*mo", "demo") && fits("d*o", "demo") && fits("d*", "d"));
-        assert!(!fits("a*a", "a"), "a star does not make one letter two");
+    fn cluster_pattern_allows_wildcards_anywhere() {
+        assert!(
+            matches_pattern("demo", "demo")
+                && !matches_pattern("demo", "demos")
+                && !matches_pattern("demo", "a demo")
+        );
+        assert!(
+            matches_pattern("*", "")
+                && matches_pattern("*mo", "demo")
+                && matches_pattern("d*o", "demo")
+                && matches_pattern("d*", "d")
+        );
+        assert!(!matches_pattern("a*a", "a"), "prefix and suffix must not overlap");
     }
 
     #[test]
-    fn a_request_must_prove_that_it_knows_the_passcode() {
-        let right = with_proof("secret", "keys");
+    fn request_requires_valid_passcode_digest() {
+        let right = with_digest("secret", "keys");
         assert!(Request::parse(&right, Some("secret")).is_some_and(|r| r.keys == ["keys"]));
         assert!(Request::parse(&right, Some("other")).is_none());
         assert!(Request::parse(b"keys", Some("secret")).is_none());
-        assert!(Request::parse(&right, None).is_none(), "the proof is no text");
+        assert!(Request::parse(&right, None).is_none(), "the digest is not UTF-8");
     }
 }

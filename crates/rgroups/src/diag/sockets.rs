@@ -1,4 +1,4 @@
-//! The sockets of the diagnostics handler, and the thread that waits on them.
+//! The sockets and event loop of the diagnostics handler.
 
 use super::request::LIMIT;
 use if_addrs::{IfAddr, Interface};
@@ -16,55 +16,55 @@ const WAKER: Token = Token(0);
 const UDP: Token = Token(1);
 const TCP: Token = Token(2);
 
-/// So many questions are answered in a second, whoever asks: a flood of them costs no more.
-const PER_SECOND: u32 = 50;
-/// How long a client may take for its request, and for taking the answer.
-const CLIENT: Duration = Duration::from_secs(1);
+/// Maximum requests served per second across all clients, which bounds the cost of a flood.
+const MAX_REQUESTS_PER_SECOND: u32 = 50;
+/// Timeout for a TCP client to send its request, and again to read the response.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Bound sockets.
+/// The handler's bound sockets.
 #[derive(Debug)]
 pub(super) struct Sockets {
     poll: Poll,
     group: Option<Group>,
     listener: Option<TcpListener>,
     sources: Sources,
-    budget: Budget,
+    rate_limiter: RateLimiter,
 }
 
-/// Where requests come in by multicast, and from where answers leave.
+/// The UDP sockets: one receives multicast requests, the other sends responses.
 #[derive(Debug)]
 struct Group {
     requests: UdpSocket,
-    answers: std::net::UdpSocket,
+    responses: std::net::UdpSocket,
 }
 
-/// Who is answered.
+/// The clients that may send requests.
 #[derive(Debug)]
 enum Sources {
-    /// Whoever knows the passcode.
+    /// Any client, because requests are authenticated by the passcode.
     Any,
-    /// The networks of these interfaces.
+    /// Clients on loopback or in the subnets of these interfaces.
     Of(Vec<Interface>),
 }
 
-/// How many questions of this second are answered.
+/// The rate limiter: the number of requests still allowed in the current second.
 #[derive(Debug)]
-struct Budget {
+struct RateLimiter {
     since: Instant,
     left: u32,
 }
 
 impl Sockets {
-    /// Binds what the plan asks for. `own` is the address of the transport.
-    pub(super) fn open(plan: &DiagConfig, own: IpAddr) -> io::Result<Sockets> {
+    /// Binds the sockets that `plan` enables. `local_ip` is the transport's address.
+    pub(super) fn open(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<Sockets> {
         let poll = Poll::new()?;
-        let interfaces = chosen(plan, own)?;
+        let interfaces = selected_interfaces(plan, local_ip)?;
         let group = match plan.enable_udp {
-            true => Some(Group::join(plan, own, &interfaces)?),
+            true => Some(Group::join(plan, local_ip, &interfaces)?),
             false => None,
         };
         let listener = match plan.enable_tcp {
-            true => Some(listen(plan, own)?),
+            true => Some(listen(plan, local_ip)?),
             false => None,
         };
         let mut sockets = Sockets {
@@ -75,7 +75,7 @@ impl Sockets {
                 Some(_) => Sources::Any,
                 None => Sources::Of(interfaces),
             },
-            budget: Budget { since: Instant::now(), left: PER_SECOND },
+            rate_limiter: RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND },
         };
         let registry = sockets.poll.registry();
         if let Some(g) = &mut sockets.group {
@@ -91,22 +91,22 @@ impl Sockets {
         Waker::new(self.poll.registry(), WAKER)
     }
 
-    /// Answers until `stop` is set.
-    pub(super) fn serve(&mut self, stop: &AtomicBool, answer: impl Fn(&[u8]) -> Option<String>) {
+    /// Serves requests until `stop` is set.
+    pub(super) fn serve(&mut self, stop: &AtomicBool, respond: impl Fn(&[u8]) -> Option<String>) {
         let mut events = Events::with_capacity(8);
         while !stop.load(Ordering::Acquire) {
             if let Err(e) = self.poll.poll(&mut events, None)
                 && e.kind() != ErrorKind::Interrupted
             {
-                tracing::warn!(code = "RG0203", "the diagnostics handler ends: {e}");
+                tracing::warn!(code = "RG0203", "diagnostics handler stopped: poll failed: {e}");
                 return;
             }
-            self.datagrams(stop, &answer);
-            self.connections(stop, &answer);
+            self.datagrams(stop, &respond);
+            self.connections(stop, &respond);
         }
     }
 
-    fn datagrams(&mut self, stop: &AtomicBool, answer: &impl Fn(&[u8]) -> Option<String>) {
+    fn datagrams(&mut self, stop: &AtomicBool, respond: &impl Fn(&[u8]) -> Option<String>) {
         let Some(group) = &self.group else { return };
         let mut request = vec![0; LIMIT];
         while !stop.load(Ordering::Acquire) {
@@ -115,17 +115,17 @@ impl Sockets {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => return,
             };
-            if !self.sources.allow(from.ip()) || !self.budget.take() {
+            if !self.sources.allow(from.ip()) || !self.rate_limiter.take() {
                 continue;
             }
-            if let Some(text) = answer(&request[..n]) {
-                // Whoever asked may be gone.
-                let _ = group.answers.send_to(text.as_bytes(), from);
+            if let Some(text) = respond(&request[..n]) {
+                // The client may be gone.
+                let _ = group.responses.send_to(text.as_bytes(), from);
             }
         }
     }
 
-    fn connections(&mut self, stop: &AtomicBool, answer: &impl Fn(&[u8]) -> Option<String>) {
+    fn connections(&mut self, stop: &AtomicBool, respond: &impl Fn(&[u8]) -> Option<String>) {
         let Some(listener) = &self.listener else { return };
         while !stop.load(Ordering::Acquire) {
             let (stream, from) = match listener.accept() {
@@ -133,19 +133,22 @@ impl Sockets {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => return,
             };
-            if self.sources.allow(from.ip()) && self.budget.take() {
-                // A client that is too slow, or gone, gets nothing.
-                let _ = converse(stream.into(), answer);
+            if self.sources.allow(from.ip()) && self.rate_limiter.take() {
+                // A slow or disconnected client gets no response.
+                let _ = serve_connection(stream.into(), respond);
             }
         }
     }
 }
 
-/// Reads one line, answers it and closes.
-fn converse(mut stream: TcpStream, answer: &impl Fn(&[u8]) -> Option<String>) -> io::Result<()> {
+/// Reads a one-line request, writes the response and closes the connection.
+fn serve_connection(
+    mut stream: TcpStream,
+    respond: &impl Fn(&[u8]) -> Option<String>,
+) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    stream.set_write_timeout(Some(CLIENT))?;
-    let end = Instant::now() + CLIENT;
+    stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
+    let end = Instant::now() + CLIENT_TIMEOUT;
     let mut request = Vec::new();
     let mut part = [0; 1024];
     loop {
@@ -161,19 +164,19 @@ fn converse(mut stream: TcpStream, answer: &impl Fn(&[u8]) -> Option<String>) ->
             return Err(ErrorKind::TimedOut.into());
         }
     }
-    match answer(&request) {
+    match respond(&request) {
         Some(text) => stream.write_all(text.as_bytes()),
         None => Ok(()),
     }
 }
 
 impl Group {
-    fn join(plan: &DiagConfig, own: IpAddr, interfaces: &[Interface]) -> io::Result<Group> {
-        let group = SocketAddr::new(plan.mcast_addr.unwrap_or(default_group(own)), plan.port);
+    fn join(plan: &DiagConfig, local_ip: IpAddr, interfaces: &[Interface]) -> io::Result<Group> {
+        let group = SocketAddr::new(plan.mcast_addr.unwrap_or(default_group(local_ip)), plan.port);
         let s = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
         s.set_nonblocking(true)?;
         s.set_reuse_address(true)?;
-        // Bound to the group, the socket sees nothing else; elsewhere this is refused.
+        // Binding to the group address filters out other traffic. Windows does not allow it.
         let at = match (cfg!(windows), group.ip()) {
             (true, IpAddr::V4(_)) => SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), group.port()),
             (true, IpAddr::V6(_)) => SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), group.port()),
@@ -197,49 +200,49 @@ impl Group {
             };
         }
         if joined == 0 {
-            return Err(io::Error::other(format!("{group} can be joined on no chosen interface")));
+            return Err(io::Error::other(format!("failed to join {group} on any interface")));
         }
         let any: IpAddr = match group.ip() {
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        let answers = std::net::UdpSocket::bind((any, 0))?;
-        // An answer that finds no room in the kernel is lost, as datagrams are.
-        answers.set_nonblocking(true)?;
-        Ok(Group { requests: UdpSocket::from_std(s.into()), answers })
+        let responses = std::net::UdpSocket::bind((any, 0))?;
+        // If the send buffer is full, the response is dropped.
+        responses.set_nonblocking(true)?;
+        Ok(Group { requests: UdpSocket::from_std(s.into()), responses })
     }
 }
 
-fn default_group(own: IpAddr) -> IpAddr {
-    match own {
+fn default_group(local_ip: IpAddr) -> IpAddr {
+    match local_ip {
         IpAddr::V4(_) => Ipv4Addr::new(224, 0, 75, 75).into(),
         IpAddr::V6(_) => Ipv6Addr::new(0xff0e, 0, 0, 0, 0, 0, 0x75, 0x75).into(),
     }
 }
 
-/// The interfaces of the plan, or the one with our own address.
-fn chosen(plan: &DiagConfig, own: IpAddr) -> io::Result<Vec<Interface>> {
+/// Returns the interfaces named in `bind_interfaces`, or else the one that has `local_ip`.
+fn selected_interfaces(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<Vec<Interface>> {
     let names: Vec<&str> = plan.bind_interfaces.split(',').map(str::trim).collect();
     let wanted = |i: &Interface| match plan.bind_interfaces.is_empty() {
-        true => i.ip() == own,
+        true => i.ip() == local_ip,
         false => names.contains(&i.name.as_str()),
     };
     Ok(if_addrs::get_if_addrs()?.into_iter().filter(wanted).collect())
 }
 
-fn listen(plan: &DiagConfig, own: IpAddr) -> io::Result<TcpListener> {
-    let ip = plan.bind_addr.unwrap_or(own);
-    let mut why = io::Error::from(ErrorKind::AddrInUse);
+fn listen(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<TcpListener> {
+    let ip = plan.bind_addr.unwrap_or(local_ip);
+    let mut last_error = io::Error::from(ErrorKind::AddrInUse);
     for port in plan.port..=plan.port.saturating_add(plan.port_range) {
         match std::net::TcpListener::bind((ip, port)) {
             Ok(l) => {
                 l.set_nonblocking(true)?;
                 return Ok(TcpListener::from_std(l));
             }
-            Err(e) => why = e,
+            Err(e) => last_error = e,
         }
     }
-    Err(why)
+    Err(last_error)
 }
 
 impl Sources {
@@ -247,14 +250,14 @@ impl Sources {
         match self {
             Sources::Any => true,
             Sources::Of(interfaces) => {
-                from.is_loopback() || interfaces.iter().any(|i| near(i, from))
+                from.is_loopback() || interfaces.iter().any(|i| in_subnet(i, from))
             }
         }
     }
 }
 
-/// Whether an address is in the network of an interface.
-fn near(i: &Interface, from: IpAddr) -> bool {
+/// Returns whether `from` is in the subnet of an interface.
+fn in_subnet(i: &Interface, from: IpAddr) -> bool {
     match (&i.addr, from) {
         (IfAddr::V4(a), IpAddr::V4(from)) => {
             let mask = u32::from(a.netmask);
@@ -268,10 +271,10 @@ fn near(i: &Interface, from: IpAddr) -> bool {
     }
 }
 
-impl Budget {
+impl RateLimiter {
     fn take(&mut self) -> bool {
         if self.since.elapsed() >= Duration::from_secs(1) {
-            *self = Budget { since: Instant::now(), left: PER_SECOND };
+            *self = RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND };
         }
         let allowed = self.left > 0;
         self.left = self.left.saturating_sub(1);

@@ -6,8 +6,8 @@
 //! [`ConfigLoader::register`](crate::ConfigLoader::register). The example `custom_discovery` is a
 //! complete backend.
 //!
-//! Each provider runs on a thread of its own. Its errors are logged with code `RG0310`, and
-//! discovery continues with the addresses that it found last.
+//! Each provider runs on a dedicated thread. Its errors are logged with code `RG0310`, and
+//! discovery continues with the addresses from the last successful lookup.
 
 mod worker;
 

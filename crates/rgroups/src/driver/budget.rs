@@ -1,4 +1,4 @@
-//! The memory that the others may take by protocol, against what the program can spare.
+//! Compares the credit granted to other members with the application's memory budget.
 
 use super::report::accounts;
 use crate::Address;
@@ -6,7 +6,7 @@ use crate::driver::shared::Shared;
 use crate::log::log;
 use rgroups_core::node::Node;
 
-/// What the program can spare for what this member holds.
+/// The memory that the application allows for buffered incoming messages.
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes: u64,
@@ -18,14 +18,16 @@ impl Budget {
         Self { bytes, exceeded: false }
     }
 
-    /// Warns if the credit that others have here became more than the budget.
+    /// Logs a warning when the total credit of the other members starts to exceed the budget.
     pub(super) fn check(&mut self, shared: &Shared, node: &Node) {
         let others = accounts(node).filter(|a| Address(a.peer) != shared.local);
-        let owed: u64 = others.map(|a| a.max).sum();
-        let exceeds = owed > self.bytes;
+        let total_credit: u64 = others.map(|a| a.max).sum();
+        let exceeds = total_credit > self.bytes;
         if exceeds && !self.exceeded {
-            log!(warn, shared, code = "RG0414"; "the other members may have {owed} bytes waiting here, the memory budget is {}: \
-                 lower max_credits of MFC and UFC everywhere, or raise the budget",
+            log!(warn, shared, code = "RG0414";
+                "other members have credit to queue {total_credit} bytes at this member, which \
+                 exceeds the memory budget of {} bytes: lower MFC.max_credits and \
+                 UFC.max_credits on all members, or raise the budget",
                 self.bytes
             );
         }

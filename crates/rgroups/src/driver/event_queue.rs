@@ -1,4 +1,4 @@
-//! From the driver to the application: what happened, in order.
+//! The ordered queue of events from the driver to the application.
 
 use crate::log::log;
 use crate::{Address, Event};
@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 /// Bytes of reliable messages without flow control that each rgroups sender may have queued
-/// whatever the limit. Such a sender slows down by itself before this, unless its stack has no flow
+/// regardless of the limit. Such a sender throttles itself earlier, unless its stack has no flow
 /// control at all.
 ///
 /// A sender can queue its allowances, and the quarter of its flow-controlled backlog that refills
@@ -32,14 +32,14 @@ pub(crate) fn reserved_per_sender(plan: &StackPlan) -> u64 {
     backlogs.into_iter().flatten().fold(8 * NO_FC_ALLOWANCE, u64::saturating_add)
 }
 
-/// One thing that happened.
+/// An entry of the event queue.
 #[derive(Debug)]
 pub(crate) enum Item {
     Messages(MessageBatch),
-    /// Any event but a message.
+    /// Any event other than a message.
     Event(Event),
-    /// The state that was fetched belongs here; the number of its cut, and the state if it was
-    /// asked for as a whole.
+    /// The position of a fetched state in the event stream, with the number of its cut and, if it
+    /// was requested in one piece, its bytes.
     State {
         cut: u64,
         bytes: Option<Bytes>,
@@ -53,18 +53,18 @@ struct State {
     bytes: u64,
     /// Queued bytes without flow control.
     exempt: u64,
-    /// The reliable ones among them, by sender.
+    /// The reliable share of `exempt`, by sender.
     exempt_reliable: BTreeMap<Uuid, u64>,
-    /// Dropped reliable messages that the reader has not been told of, by sender.
+    /// The number of dropped reliable messages not yet reported to the reader, by sender.
     dropped: BTreeMap<Uuid, u64>,
     reader: Option<Waker>,
-    /// Nothing follows.
+    /// Whether the member has ended.
     ended: bool,
-    /// Once the reader is gone: what becomes of messages.
+    /// Set once the reader is gone: the disposition of all further messages.
     abandoned: Option<Disposition>,
 }
 
-/// What the reader found.
+/// The result of [`EventQueue::refill`].
 #[derive(Debug)]
 pub(crate) enum Refill {
     Items(VecDeque<Item>),
@@ -72,15 +72,17 @@ pub(crate) enum Refill {
     End,
 }
 
-/// The queue. Its length is bounded by the credit that we granted, because only what the
-/// application consumed is granted again; traffic without flow control has a limit of its own.
+/// The event queue.
+///
+/// Flow control bounds its size, because credit is replenished only for messages that the
+/// application has consumed. Traffic without flow control has a separate limit.
 #[derive(Debug)]
 pub(crate) struct EventQueue {
     state: Mutex<State>,
     exempt_limit: u64,
     /// See [`reserved_per_sender`].
     reserved: u64,
-    /// Bytes delivered and not consumed: here, and taken by the reader but not yet given back.
+    /// Bytes delivered but not yet consumed, whether still queued or already taken by the reader.
     unconsumed: AtomicU64,
     refused: AtomicU64,
 }
@@ -100,15 +102,17 @@ impl EventQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends. What nobody will consume comes back: everything if the reader is gone, and exempt
-    /// messages over the limit.
+    /// Appends items. Returns consumption records for the messages that are discarded instead: all
+    /// of them if the reader is gone, and exempt messages over the limit.
     pub(crate) fn push(&self, items: Vec<Item>) -> Vec<Consumed> {
-        let mut back = Vec::new();
+        let mut released = Vec::new();
         let mut state = self.lock();
         for item in items {
             match (item, state.abandoned) {
-                (item, Some(disposition)) => discard(item, disposition, &mut back),
-                (Item::Messages(batch), None) => self.push_messages(&mut state, batch, &mut back),
+                (item, Some(disposition)) => discard(item, disposition, &mut released),
+                (Item::Messages(batch), None) => {
+                    self.push_messages(&mut state, batch, &mut released)
+                }
                 (item, None) => state.items.push_back(item),
             }
         }
@@ -117,17 +121,17 @@ impl EventQueue {
         if let Some(r) = reader {
             r.wake();
         }
-        back
+        released
     }
 
-    fn push_messages(&self, state: &mut State, batch: MessageBatch, back: &mut Vec<Consumed>) {
+    fn push_messages(&self, state: &mut State, batch: MessageBatch, released: &mut Vec<Consumed>) {
         let (bytes, batch) = match batch {
             MessageBatch::Run(run) if run.account.pool != Pool::Exempt => {
                 (run.cost(rgroups_core::node::send_cost(0)), MessageBatch::Run(run))
             }
             batch => {
                 let mut list = batch.into_list();
-                self.limit_exempt(state, list.from, &mut list.messages, back);
+                self.limit_exempt(state, list.from, &mut list.messages, released);
                 (list.messages.iter().map(weight).sum(), MessageBatch::List(list))
             }
         };
@@ -144,7 +148,7 @@ impl EventQueue {
         state: &mut State,
         from: Uuid,
         messages: &mut Vec<Message>,
-        back: &mut Vec<Consumed>,
+        released: &mut Vec<Consumed>,
     ) {
         let is_exempt = |m: &Message| m.receipt.pool == Pool::Exempt;
         if !messages.iter().any(is_exempt) {
@@ -170,10 +174,10 @@ impl EventQueue {
                 }
                 // No acknowledgement covers an unreliable message.
                 let disposition = if reliable { Disposition::Failed } else { Disposition::Handled };
-                add(back, Consumed { disposition, ..Consumed::one(from, m.receipt) });
+                add(released, Consumed { disposition, ..Consumed::one(from, m.receipt) });
                 if self.refused.fetch_add(1, Ordering::Relaxed) == 0 {
                     log!(warn, _, limit = self.exempt_limit, code = "RG0434";
-                        "inbound_limit reached: messages without flow control are dropped"
+                        "inbound_limit reached: dropping messages sent without flow control"
                     );
                 }
             }
@@ -181,7 +185,7 @@ impl EventQueue {
         });
     }
 
-    /// Nothing follows.
+    /// Marks the end of the stream and wakes the reader.
     pub(crate) fn end(&self) {
         let mut state = self.lock();
         state.ended = true;
@@ -192,7 +196,7 @@ impl EventQueue {
         }
     }
 
-    /// Takes everything; with nothing there, `waker` is called when there is.
+    /// Takes all queued items. If there are none, registers `waker` for the next one.
     pub(crate) fn refill(&self, waker: Option<&Waker>) -> Refill {
         let mut state = self.lock();
         if state.items.is_empty() {
@@ -214,14 +218,14 @@ impl EventQueue {
         Refill::Items(std::mem::take(&mut state.items))
     }
 
-    /// So many bytes were given back.
+    /// Records that `bytes` bytes were consumed.
     pub(crate) fn consumed(&self, bytes: u64) {
         self.unconsumed.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Discards the queued messages as `unread`, and all later ones as `later`.
     pub(crate) fn abandon(&self, unread: Disposition, later: Disposition) -> Vec<Consumed> {
-        let mut back = Vec::new();
+        let mut released = Vec::new();
         let mut state = self.lock();
         state.abandoned = Some(later);
         state.reader = None;
@@ -229,11 +233,11 @@ impl EventQueue {
         self.consumed(state.bytes);
         (state.bytes, state.messages, state.exempt) = (0, 0, 0);
         drop(state);
-        items.into_iter().for_each(|item| discard(item, unread, &mut back));
-        back
+        items.into_iter().for_each(|item| discard(item, unread, &mut released));
+        released
     }
 
-    /// Messages and bytes in the queue, bytes not consumed, messages refused.
+    /// Returns the queued messages, queued bytes, unconsumed bytes and dropped messages.
     pub(crate) fn gauges(&self) -> (u64, u64, u64, u64) {
         let state = self.lock();
         let unconsumed = self.unconsumed.load(Ordering::Relaxed);
@@ -241,28 +245,28 @@ impl EventQueue {
     }
 }
 
-/// What a message weighs in the queue.
+/// Returns the size that a message is accounted with, in bytes.
 pub(crate) fn weight(m: &Message) -> u64 {
     rgroups_core::node::send_cost(m.receipt.bytes as usize).max(m.length() as u64)
 }
 
-/// Adds a handled message to what is given back.
-pub(crate) fn give_back(back: &mut Vec<Consumed>, from: Uuid, receipt: Receipt) {
-    add(back, Consumed::one(from, receipt));
+/// Adds the consumption record of a handled message to `released`.
+pub(crate) fn record_consumed(released: &mut Vec<Consumed>, from: Uuid, receipt: Receipt) {
+    add(released, Consumed::one(from, receipt));
 }
 
-/// Adds to what is given back, joined with others of its account where possible.
-fn add(back: &mut Vec<Consumed>, one: Consumed) {
-    if !back.iter_mut().rev().take(8).any(|c| c.absorb(&one)) {
-        back.push(one);
+/// Adds a consumption record, and merges it into a recent one of the same account if possible.
+fn add(released: &mut Vec<Consumed>, one: Consumed) {
+    if !released.iter_mut().rev().take(8).any(|c| c.absorb(&one)) {
+        released.push(one);
     }
 }
 
-/// Gives back the messages of an item that the application will never see. Dropping a state
-/// request refuses it.
-fn discard(item: Item, disposition: Disposition, back: &mut Vec<Consumed>) {
+/// Records the messages of an item that the application will never see as consumed. Dropping a
+/// state request refuses it.
+fn discard(item: Item, disposition: Disposition, released: &mut Vec<Consumed>) {
     if let Item::Messages(batch) = item {
-        batch.consumed().into_iter().for_each(|c| add(back, Consumed { disposition, ..c }));
+        batch.consumed().into_iter().for_each(|c| add(released, Consumed { disposition, ..c }));
     }
 }
 
@@ -289,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abandoned_queue_gives_everything_back() {
+    fn abandoned_queue_releases_all_messages() {
         let q = EventQueue::new(1000, 16_000_000);
         assert!(q.push(batch(vec![message(Pool::Multicast, 500)])).is_empty());
         assert_eq!(q.abandon(Disposition::Failed, Disposition::NotReceiving)[0].bytes, 500);
@@ -309,10 +313,10 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_reliable_message_fails_and_is_announced_to_the_reader() {
+    fn dropped_reliable_message_fails_and_is_reported() {
         let q = EventQueue::new(1000, 16_000_000);
-        let back = q.push(batch((0..4).map(|_| message(Pool::Exempt, 500)).collect()));
-        assert_eq!((back[0].messages, back[0].disposition), (2, Disposition::Failed));
+        let released = q.push(batch((0..4).map(|_| message(Pool::Exempt, 500)).collect()));
+        assert_eq!((released[0].messages, released[0].disposition), (2, Disposition::Failed));
         let Refill::Items(items) = q.refill(None) else { panic!("messages are queued") };
         assert!(matches!(items.back(), Some(Item::Event(Event::MessagesDropped { count: 2, .. }))));
     }

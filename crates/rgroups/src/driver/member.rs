@@ -1,11 +1,12 @@
-//! One member, turn by turn.
+//! The event loop of one member, which moves data between the sockets, the node and the application
+//! in turns.
 
 use super::budget::Budget;
 use super::command_queue::Request;
 use super::pending::Pending;
 use super::providers::Providers;
 use super::report;
-use super::shared::Leading;
+use super::shared::LeaderState;
 use super::states::States;
 use super::timer_deferral::TimerDeferral;
 use super::waits::Waits;
@@ -30,16 +31,17 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Bytes of messages and number of requests that one turn takes from the application, so that the
-/// network is looked at often enough.
+/// Maximum bytes and requests that one turn takes from the command queue, so that the application
+/// cannot starve network input.
 const BYTES_PER_TURN: u64 = 1_000_000;
 const REQUESTS_PER_TURN: usize = 1024;
-/// How long the last bytes may take to leave after the member has left.
+/// Maximum time to flush the sockets after the member has left.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long the coordinator may take to confirm a leave.
+/// Maximum time to wait for the coordinator to confirm a leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Names of members that left are remembered until there are so many more than members.
-const OLD_NAMES: usize = 512;
+/// Names of former members are evicted once the name cache exceeds the view size by this many
+/// entries.
+const MAX_FORMER_NAMES: usize = 512;
 
 /// The result of [`Pump::step`](crate::Pump::step).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,11 +57,11 @@ pub enum Step {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Running,
-    /// The stack was told to leave.
+    /// The stack is leaving the group.
     Leaving {
         by: Time,
     },
-    /// The stack has left; the sockets have not.
+    /// The stack has left, and the sockets are being flushed.
     Flushing {
         by: Time,
         how: Ended,
@@ -67,7 +69,7 @@ enum Phase {
     Over,
 }
 
-/// A member with everything that runs it.
+/// A member's node, sockets and driver state.
 #[derive(Debug)]
 pub(crate) struct Member {
     node: Node,
@@ -80,24 +82,25 @@ pub(crate) struct Member {
     phase: Phase,
     pending: Pending,
     received: Vec<RawEvent>,
-    /// Messages of this turn that go to the stack together.
+    /// Sends of this turn that are submitted to the stack as one batch.
     sends: Vec<send::SendRequest>,
     items: Vec<Item>,
-    /// Consumed without the application's doing.
-    back: Vec<Consumed>,
-    /// Lines whose credit must be looked at after this turn, and how much there can be.
+    /// Messages that the driver consumed on behalf of the application, to be reported to the stack.
+    released: Vec<Consumed>,
+    /// The send queues whose windows are published after this turn. `max` caches the maximum credit
+    /// of each queue.
     touched: BTreeSet<QueueId>,
     max: BTreeMap<QueueId, u64>,
     stats: Stats,
     waiting_since: Option<Time>,
-    nameless: bool,
+    names_missing: bool,
     timer_deferral: TimerDeferral,
-    complaints: Warnings,
+    warnings: Warnings,
     waits: Waits,
     busy: bool,
     backlog: Backlog,
     states: States,
-    /// What was last made known of the view.
+    /// The last published primary claim.
     claim: Option<PrimaryClaim>,
 }
 
@@ -124,14 +127,14 @@ impl Member {
             received: Vec::new(),
             sends: Vec::new(),
             items: Vec::new(),
-            back: Vec::new(),
+            released: Vec::new(),
             touched: BTreeSet::new(),
             max: BTreeMap::new(),
             stats: Stats::default(),
             waiting_since: None,
-            nameless: false,
+            names_missing: false,
             timer_deferral: TimerDeferral::default(),
-            complaints: Warnings::default(),
+            warnings: Warnings::default(),
             waits: Waits::default(),
             backlog: Backlog::default(),
             busy: false,
@@ -178,7 +181,7 @@ impl Member {
         Step::Wait(timers.map(|at| clock.instant(at)).into_iter().chain(self.net.deadline()).min())
     }
 
-    /// Does a bounded amount of work.
+    /// Runs one turn, which does a bounded amount of work.
     fn turn(&mut self) {
         self.shared.commands.awake();
         let now = self.shared.clock.now();
@@ -192,9 +195,9 @@ impl Member {
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
         }
-        // What handlers answer at once leaves in this turn.
+        // Dispatch to services first, so that immediate replies are sent in this turn.
         while let Some(ev) = self.node.stack_mut().poll_app_if(is_for_service) {
-            self.tell(now, ev);
+            self.handle_event(now, ev);
         }
         let taken = self.shared.commands.take(BYTES_PER_TURN, REQUESTS_PER_TURN);
         self.report_backlog(now, taken.requests.len(), taken.left);
@@ -202,31 +205,32 @@ impl Member {
             self.perform(now, request);
         }
         self.submit_sends(now);
-        if !self.back.is_empty() {
-            let back = std::mem::take(&mut self.back);
-            self.node.submit(now, Command::Consumed(back));
+        if !self.released.is_empty() {
+            let released = std::mem::take(&mut self.released);
+            self.node.submit(now, Command::Consumed(released));
         }
-        self.node.advance(now, self.timer_deferral.holds_back(now, input_left));
+        self.node.advance(now, self.timer_deferral.should_defer(now, input_left));
         self.node.end_turn(now);
         self.apply_raw_ops();
         self.net.flush();
 
         while let Some(ev) = self.node.poll_app() {
-            self.tell(now, ev);
+            self.handle_event(now, ev);
         }
         self.learn_names();
         self.publish(now);
-        self.joined();
-        self.complain(now);
+        self.complete_join();
+        self.log_foreign_traffic(now);
         self.pending.reply(&self.shared.commands.replies);
         let items = std::mem::take(&mut self.items);
         if !items.is_empty() {
-            self.back.extend(self.shared.events.push(items));
+            self.released.extend(self.shared.events.push(items));
         }
-        // After the events, so that the caller finds them cut.
+        // Complete state fetches after queueing the events, so that the caller sees the cut
+        // applied.
         self.states.reply();
-        self.count(now);
-        self.busy = taken.left > 0 || !self.back.is_empty();
+        self.update_stats(now);
+        self.busy = taken.left > 0 || !self.released.is_empty();
         self.advance_phase(now);
     }
 
@@ -272,17 +276,17 @@ impl Member {
                 Command::Disconnect
             }
             Request::Command(command) => command,
-            Request::FetchState { mut call, by, told } => {
+            Request::FetchState { mut call, by, inflow } => {
                 call.timeout = by.since(now);
-                self.states.fetch(call.op, told);
+                self.states.fetch(call.op, inflow);
                 Command::FetchState(call)
             }
             Request::TakeState { take, whole } => {
                 self.states.taken(take.op, whole);
                 Command::TakeState(take)
             }
-            Request::GiveState { answer, outlet } => {
-                self.states.give(answer.request, &outlet);
+            Request::ProvideState { answer, outlet } => {
+                self.states.provide(answer.request, &outlet);
                 Command::AnswerState(answer)
             }
             Request::Inspect(reply) => {
@@ -309,7 +313,8 @@ impl Member {
         self.sends.push(send);
     }
 
-    /// Tells the stack of requests that stay queued beyond this turn, and when they are submitted.
+    /// Reports to the stack how many requests remain queued after this turn, and its progress in
+    /// submitting them.
     fn report_backlog(&mut self, now: Time, taken: usize, left: usize) {
         if left > 0 || self.backlog.submitted < self.backlog.accepted {
             let submitted = self.backlog.submitted + taken as u64;
@@ -318,7 +323,7 @@ impl Member {
         }
     }
 
-    fn tell(&mut self, now: Time, ev: AppEvent) {
+    fn handle_event(&mut self, now: Time, ev: AppEvent) {
         if let AppEvent::View(_) | AppEvent::Primary { .. } | AppEvent::Rejoining { .. } = ev {
             self.shared.services.all().iter().for_each(|s| s.on_membership(&self.shared, &ev));
         }
@@ -345,15 +350,15 @@ impl Member {
             }
             AppEvent::Blocked { by, since, .. } => {
                 let by: Vec<Address> = by.into_iter().map(Address).collect();
-                if let Some(like_it) = self.waits.note(now, &by) {
-                    report::blocked(&self.shared, &self.node, &by, now.since(since), like_it);
+                if let Some(suppressed) = self.waits.note(now, &by) {
+                    report::blocked(&self.shared, &self.node, &by, now.since(since), suppressed);
                 }
                 let since = Instant::now() - now.since(since);
                 *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some(Blocked { by, since });
             }
             AppEvent::Rejoining { reason } => {
-                log!(warn, self.shared; "excluded from the group, joining anew: {reason}");
+                log!(warn, self.shared; "excluded from the group, rejoining: {reason}");
                 self.emit(Event::Rejoining { reason: reason.to_string() });
             }
             AppEvent::FlushIncomplete { of } => {
@@ -405,7 +410,7 @@ impl Member {
             | AppEvent::StateFetched { .. }
             | AppEvent::StateSent { .. }
             | AppEvent::StateAbandoned { .. }) => {
-                let item = self.states.tell(&self.shared, ev);
+                let item = self.states.handle_event(&self.shared, ev);
                 if let Some(Item::State { bytes: Some(state), .. }) = &item {
                     self.shared
                         .services
@@ -418,21 +423,21 @@ impl Member {
         }
     }
 
-    /// The caller learns that it has joined once the windows are those of its first view: without
-    /// members there is nobody to limit them.
-    fn joined(&mut self) {
+    /// Completes the join once the send windows of the first view are published. Before that, the
+    /// windows have no members and would not limit sends.
+    fn complete_join(&mut self) {
         if self.node.stack().group().view.is_none() {
             return;
         }
         if let Some(join) = self.join.take() {
-            // If the future is gone, so is the last handle, and the member leaves.
+            // If the future was dropped, the last handle is gone too and the member leaves.
             let _ = join.send(Ok(()));
         }
     }
 
     fn install(&mut self, v: &rgroups_core::View) {
         let view = View::from_core(v);
-        self.nameless = true;
+        self.names_missing = true;
         self.learn_names();
         self.stats.views += 1;
         self.stats.merges += u64::from(view.is_merge());
@@ -445,11 +450,11 @@ impl Member {
         self.emit(Event::View(view));
     }
 
-    /// Warns of strangers: of each kind once, and then once a minute.
-    fn complain(&mut self, now: Time) {
+    /// Logs rate-limited warnings about foreign traffic.
+    fn log_foreign_traffic(&mut self, now: Time) {
         let shared = &self.shared;
-        let strangers = self.node.stack().strangers();
-        let lines = self.complaints.lines(now, strangers, |m| shared.label(Address(m)));
+        let traffic = self.node.stack().foreign_traffic();
+        let lines = self.warnings.lines(now, traffic, |m| shared.label(Address(m)));
         for l in lines {
             log!(warn, shared, code = l.code, jgrp = l.jgrp; "{}", l.text);
         }
@@ -461,7 +466,7 @@ impl Member {
 
     fn deliver(&mut self, batch: MessageBatch) {
         if self.discard_own && batch.is_multicast() && batch.sender() == self.shared.local.0 {
-            return self.back.extend(batch.consumed());
+            return self.released.extend(batch.consumed());
         }
         self.stats.msgs_received += batch.len() as u64;
         self.stats.payload_received += batch.payload_bytes();
@@ -473,55 +478,55 @@ impl Member {
         self.pending.resolve(op, result);
     }
 
-    /// Names may be learned after the view that they belong to.
+    /// Publishes the members' logical names, which may arrive after the view.
     fn learn_names(&mut self) {
-        if !self.nameless {
+        if !self.names_missing {
             return;
         }
         let group = self.node.stack().group();
-        self.nameless = false;
+        self.names_missing = false;
         let learned: Vec<(Uuid, Arc<str>)> = group
             .members()
             .iter()
             .filter_map(|m| {
                 let name = group.addresses.name(*m);
-                self.nameless |= name.is_none();
+                self.names_missing |= name.is_none();
                 Some((*m, name?.clone()))
             })
             .collect();
         self.shared.names.send_if_modified(|names| {
-            let mut news = false;
+            let mut changed = false;
             for (m, name) in learned {
-                news |= names.insert(m, name.clone()).as_ref() != Some(&name);
+                changed |= names.insert(m, name.clone()).as_ref() != Some(&name);
             }
-            if names.len() > group.members().len() + OLD_NAMES {
+            if names.len() > group.members().len() + MAX_FORMER_NAMES {
                 names.retain(|m, _| group.is_member(*m));
             }
-            news
+            changed
         });
     }
 
     fn publish(&mut self, now: Time) {
-        let mut answered = self.pending.take_completed();
-        let mut lines = std::mem::take(&mut self.touched);
-        lines.extend(answered.keys());
-        // Credit for multicasts may have come in any turn.
-        lines.insert(QueueId::Multicast);
-        let mut published = Vec::with_capacity(lines.len());
-        for line in lines {
-            let dest = match line {
+        let mut completed = self.pending.take_completed();
+        let mut queues = std::mem::take(&mut self.touched);
+        queues.extend(completed.keys());
+        // Multicast credit may arrive in any turn.
+        queues.insert(QueueId::Multicast);
+        let mut published = Vec::with_capacity(queues.len());
+        for queue in queues {
+            let dest = match queue {
                 QueueId::Multicast => None,
                 QueueId::Unicast(to) => Some(to),
                 QueueId::Free => continue,
             };
             let max = match dest.is_none_or(|to| self.node.stack().group().is_member(to)) {
-                true => *self.max.entry(line).or_insert_with(|| self.node.most_room(dest)),
+                true => *self.max.entry(queue).or_insert_with(|| self.node.max_send_credit(dest)),
                 false => 0,
             };
-            let update = self.node.window_update(dest, max, answered.remove(&line).unwrap_or(0));
+            let update = self.node.window_update(dest, max, completed.remove(&queue).unwrap_or(0));
             // A queue that is low on credit is published again in every turn.
             if dest.is_some() && update.capacity.as_ref().is_some_and(|c| c.credit < max / 2) {
-                self.touched.insert(line);
+                self.touched.insert(queue);
             }
             published.push(update);
         }
@@ -537,7 +542,8 @@ impl Member {
         }
     }
 
-    /// The view and what is said of it belong together only at the end of a turn.
+    /// Publishes the leader. The view and its primary status are consistent only at the end of a
+    /// turn.
     fn publish_leader(&self, now: Time) {
         let coordinator = self.shared.view.borrow().view.as_ref().map(View::coordinator);
         let Some(coordinator) = coordinator else { return };
@@ -545,12 +551,12 @@ impl Member {
         self.shared.leading.send_if_modified(|l| l.set(coordinator, primary_status));
     }
 
-    fn count(&mut self, now: Time) {
+    fn update_stats(&mut self, now: Time) {
         match (!self.pending.has_sends(), self.waiting_since) {
             (false, None) => self.waiting_since = Some(now),
-            (waits_no_more, Some(since)) => {
+            (unblocked, Some(since)) => {
                 self.stats.blocked_on_credits += now.since(since);
-                self.waiting_since = (!waits_no_more).then_some(now);
+                self.waiting_since = (!unblocked).then_some(now);
             }
             (true, None) => {}
         }
@@ -571,8 +577,8 @@ impl Member {
         match self.phase {
             Phase::Running | Phase::Leaving { .. } => {
                 self.phase = Phase::Flushing { by: now + FLUSH_TIMEOUT, how };
-                // The layers announce the end of their connections: one that breaks off without it
-                // looks like a crash to those who watch us.
+                // Let the protocols close their connections gracefully. To the members that monitor
+                // this one, an abrupt close looks like a crash.
                 self.node.stack_mut().stop(now);
                 self.node.end_turn(now);
                 self.apply_raw_ops();
@@ -595,7 +601,7 @@ impl Member {
         }
     }
 
-    /// Closes all sockets, then tells everybody.
+    /// Closes all sockets, then notifies all handles and pending operations.
     fn end(&mut self, how: Ended) {
         self.phase = Phase::Over;
         self.net.close();
@@ -608,8 +614,8 @@ impl Member {
         self.join = None;
         self.shared.events.end();
         self.shared.view.send_modify(|w| w.closed = true);
-        self.shared.leading.send_modify(Leading::close);
-        log!(debug, self.shared; "ended: {how:?}");
+        self.shared.leading.send_modify(LeaderState::close);
+        log!(debug, self.shared; "member ended: {how:?}");
         // The process may exit as soon as the application learns of the end.
         crate::log::flush();
         self.shared.ended.send_replace(how);
@@ -629,7 +635,7 @@ impl std::os::fd::AsRawFd for Member {
     }
 }
 
-/// Whatever happens to a driver, nobody waits for it in vain.
+/// Ends the member even if its driver panics or is cancelled, so that no caller waits forever.
 impl Drop for Member {
     fn drop(&mut self) {
         if !matches!(self.phase, Phase::Over) {

@@ -46,7 +46,8 @@ impl Pending {
         std::mem::take(&mut self.completed)
     }
 
-    /// Wakes the callers. Call it after publishing the send windows, so that they see the new credit.
+    /// Wakes the callers. Call it after publishing the send windows, so that they see the new
+    /// credit.
     pub(super) fn reply(&mut self, replies: &Replies) {
         replies.send(&mut self.results);
     }

@@ -1,4 +1,4 @@
-//! What a member says about itself.
+//! A member's inspection snapshot and operator-facing log messages.
 
 use crate::Address;
 use crate::driver::shared::Shared;
@@ -14,11 +14,11 @@ use rgroups_core::{
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Everything that the protocols report.
+/// Collects the counters and state of all protocols.
 pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
     let stack = node.stack();
-    let strangers = stack.strangers();
-    let heard = |what: String, h: &foreign_traffic::ForeignTraffic| ForeignTraffic {
+    let traffic = stack.foreign_traffic();
+    let summarize = |what: String, h: &foreign_traffic::ForeignTraffic| ForeignTraffic {
         what,
         times: h.times,
         ago: now.since(h.last),
@@ -78,44 +78,44 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
             .map(|why| (why.as_str().to_owned(), stack.dropped(why)))
             .filter(|(_, times)| *times > 0)
             .collect(),
-        clusters_heard: strangers.clusters.iter().map(|(c, h)| heard(escaped(c), h)).collect(),
-        versions_heard: strangers.versions.iter().map(|(v, h)| heard(v.to_string(), h)).collect(),
-        outsiders_heard: strangers
+        clusters_heard: traffic.clusters.iter().map(|(c, h)| summarize(escaped(c), h)).collect(),
+        versions_heard: traffic.versions.iter().map(|(v, h)| summarize(v.to_string(), h)).collect(),
+        outsiders_heard: traffic
             .outsiders
             .iter()
-            .map(|(who, h)| heard(shared.label(Address(*who)), h))
+            .map(|(member, h)| summarize(shared.label(Address(*member)), h))
             .collect(),
-        garbage_heard: strangers.garbage.as_ref().map(|(e, h)| heard(e.to_string(), h)),
+        garbage_heard: traffic.garbage.as_ref().map(|(e, h)| summarize(e.to_string(), h)),
     }
 }
 
-/// Text of other processes, with nothing in it that a terminal would obey.
+/// Escapes text received from the network, so that it cannot inject terminal control sequences.
 pub(super) fn escaped(name: &[u8]) -> String {
     String::from_utf8_lossy(name).escape_debug().to_string()
 }
 
-/// Says that this member is the first, what came of its search (`how`), and whom else it heard, as
-/// that may be the reason.
-pub(crate) fn founded(shared: &Shared, node: &Node, place: SocketAddr, how: &str) {
-    let clusters = &node.stack().strangers().clusters;
+/// Logs that this member founded a new group. Includes the outcome of discovery (`how`) and any
+/// other clusters seen, because a mismatched cluster name may be the cause.
+pub(crate) fn founded(shared: &Shared, node: &Node, address: SocketAddr, how: &str) {
+    let clusters = &node.stack().foreign_traffic().clusters;
     let others: Vec<String> = clusters
         .iter()
-        .map(|(c, h)| format!("{} packets of cluster \"{}\"", h.times, escaped(c)))
+        .map(|(c, h)| format!("{} packets from cluster \"{}\"", h.times, escaped(c)))
         .collect();
-    let heard = match others.as_slice() {
+    let ignored = match others.as_slice() {
         [] => String::new(),
-        some => format!("; heard {} (not ours)", some.join(", ")),
+        some => format!("; ignored {}", some.join(", ")),
     };
-    // A target of its own, so that programs can show this line and no other.
+    // A dedicated target lets programs enable this message alone.
     log!(
         info target "rgroups::founded", shared, code = "RG0302";
-        "started a new group as coordinator at {place}: {how}; looked at {}{heard}. If others \
-         should be there: rgroups doctor",
-        shared.asked
+        "started a new group as coordinator at {address}: {how}; discovery targets: {}{ignored}. \
+         If other members should be reachable, run `rgroups doctor`",
+        shared.discovery_targets
     );
 }
 
-/// The credit accounts of both pools.
+/// Returns the multicast and unicast credit accounts.
 pub(super) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
     let lists = [Pool::Multicast, Pool::Unicast]
         .into_iter()
@@ -123,58 +123,64 @@ pub(super) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
     lists.flatten()
 }
 
-/// Says who makes a send wait, and how many like it were not told in the time before.
+/// Logs the members that block a send, and the number of similar warnings suppressed since the last
+/// one.
 pub(crate) fn blocked(
     shared: &Shared,
     node: &Node,
     by: &[Address],
     since: Duration,
-    (untold, within): (u64, Duration),
+    (suppressed, within): (u64, Duration),
 ) {
     let seconds = since.as_secs_f64();
-    let like_it = match untold {
+    let suffix = match suppressed {
         0 => String::new(),
-        n => format!(" ({n} like it in the last {} s)", within.as_secs()),
+        n => format!(" ({n} similar in the last {} s)", within.as_secs()),
     };
     if by.contains(&shared.local) {
         let why = match shared.events.gauges().2 {
-            0 => "it has nothing unread, but holds messages until a view, a merge or a state \
-                  transfer is complete"
+            0 => "it has no unread events, but is holding messages until a view change, merge or \
+                  state transfer completes"
                 .to_owned(),
             unread => format!(
-                "nobody polls its Events ({unread} bytes unread). Read them, or drop Events if \
-                 nobody wants them"
+                "its Events stream is not being polled ({unread} bytes unread). Poll it, or drop \
+                 it if the events are not needed"
             ),
         };
-        log!(warn, shared, code = "RG0410"; "blocked for {seconds:.1} s by this member itself: {why}{like_it}"
+        log!(warn, shared, code = "RG0410";
+            "send blocked for {seconds:.1} s by this member itself: {why}{suffix}"
         );
         return;
     }
     let accounts: Vec<CreditAccount> = accounts(node).collect();
     let one = |m: &Address| {
-        // The poorer of the two accounts is the one that blocks.
+        // Of a member's two accounts, the one with less credit is blocking the send.
         let account = accounts.iter().filter(|a| a.peer == m.0).min_by_key(|a| a.shown);
         match account {
             Some(a) => format!("{} ({} of {} bytes)", shared.label(*m), a.balance, a.max),
             None => shared.label(*m),
         }
     };
-    let who = by.iter().map(one).collect::<Vec<_>>().join(", ");
+    let blockers = by.iter().map(one).collect::<Vec<_>>().join(", ");
     let slow = shared.labels(by);
-    log!(warn, shared, code = "RG0410"; "blocked for {seconds:.1} s: no credits from {who}. Either the application of {slow} is \
-         slow to read its events, or the network to it is. Options: speed it up, raise \
-         max_credits, or send with NO_FC (unbounded memory there){like_it}"
+    log!(warn, shared, code = "RG0410";
+        "send blocked for {seconds:.1} s waiting for credit from {blockers}. Either the \
+         application on {slow} reads its events too slowly, or the network to it is slow. Speed \
+         up the receiver, raise max_credits, or send with NO_FC (which does not bound the \
+         receiver's memory){suffix}"
     );
 }
 
-/// Says that survivors may differ in the last messages of former members.
+/// Logs that the surviving members may disagree on the last messages of the excluded members `of`.
 pub(crate) fn flush_incomplete(shared: &Shared, of: &[Address]) {
-    log!(warn, shared, code = "RG0415"; "excluded, and whether all that stay have the same last messages of them is not known: {}",
+    log!(warn, shared, code = "RG0415";
+        "the surviving members may not all have the same last messages from excluded members: {}",
         shared.labels(of)
     );
 }
 
-/// Says that the leave does not wait for its messages any longer, also to whoever closes.
+/// Logs that the leave stopped waiting for undelivered messages, and stores the error for the
+/// caller of `close`.
 pub(crate) fn undelivered(shared: &Shared, by: &[core::Uuid]) {
     let by: Vec<Address> = by.iter().copied().map(Address).collect();
     let error = shared
@@ -183,25 +189,27 @@ pub(crate) fn undelivered(shared: &Shared, by: &[core::Uuid]) {
     log!(warn, shared, code = "RG0309"; "{error}");
 }
 
-/// Says that a change of the view is not synchronous, although this member wants that.
+/// Logs that a view change was not synchronous although this member requires view synchrony.
 pub(crate) fn not_synchronous(shared: &Shared, view: core::ViewId) {
-    log!(warn, shared, code = "RG0419"; "who installs view {} may not have delivered the same before it: a member of it has no \
-         view_synchrony, or somebody did not answer in time",
+    log!(warn, shared, code = "RG0419";
+        "the members of view {} may have delivered different messages before installing it: a \
+         member has view_synchrony disabled or did not respond in time",
         view.id
     );
 }
 
-/// Says who is to be excluded, who accused it, and why.
+/// Logs the member that is being excluded, the member that suspected it, and the reason.
 pub(crate) fn suspected(shared: &Shared, s: &core::Suspicion) {
-    let who = |m| shared.label(Address(m));
-    log!(warn, shared, code = "RG0308"; "excludes {}, accused by {}: {}. It has not answered since",
-        who(s.member),
-        if s.by == shared.local.0 { "this member".to_owned() } else { who(s.by) },
+    let name = |m| shared.label(Address(m));
+    log!(warn, shared, code = "RG0308";
+        "excluding {}, which has not responded since it was suspected by {}: {}",
+        name(s.member),
+        if s.by == shared.local.0 { "this member".to_owned() } else { name(s.by) },
         s.why
     );
 }
 
-/// Says what is known of the view.
+/// Logs the primary status of a view.
 pub(crate) fn primary_status(
     shared: &Shared,
     view: core::ViewId,
@@ -210,38 +218,42 @@ pub(crate) fn primary_status(
     let view = view.id;
     match primary_status {
         core::PrimaryStatus::Yes => {
-            log!(info, shared, view = view; "the view is the primary one");
+            log!(info, shared, view = view; "the view is primary");
         }
         core::PrimaryStatus::No => {
             let code = "RG0306";
-            log!(warn, shared, code = code, view = view; "the view is not the primary one");
+            log!(warn, shared, code = code, view = view; "the view is not primary");
         }
         core::PrimaryStatus::Unknown => {
-            log!(info, shared, view = view; "whether the view is primary is not known");
+            log!(info, shared, view = view; "the primary status of the view is unknown");
         }
     }
 }
 
-/// Says that no primary view can be agreed on with `other`.
+/// Logs that no primary view can include `other`, because its PRIMARY settings differ.
 pub(crate) fn primary_rules_differ(shared: &Shared, other: Address) {
-    log!(warn, shared, code = "RG0307"; "{} has another policy or quorum in PRIMARY: no view with it can be primary",
+    log!(warn, shared, code = "RG0307";
+        "{} has a different PRIMARY policy or quorum: no view that includes it can be primary",
         shared.label(other)
     );
 }
 
-/// Says that messages of `of` are kept no longer than until they are delivered.
+/// Logs that delivered messages from `of` were evicted before they became stable.
 pub(crate) fn unstable_evicted(shared: &Shared, of: Address) {
-    log!(warn, shared, code = "RG0416"; "delivered messages of {} had to go before everybody has them: there is no room for more. \
-         If it dies now, they cannot be had from here",
+    log!(warn, shared, code = "RG0416";
+        "retransmission buffer full: evicted delivered messages from {} before all members \
+         received them. If that member crashes now, this member cannot retransmit them",
         shared.label(of)
     );
 }
 
-/// Says, once, that a synchronous send waits for a JGroups member that may not answer.
+/// Logs that a synchronous send waits for a JGroups member that may lack RSVP.
 pub(crate) fn may_have_no_rsvp(shared: &Shared, other: Address) {
-    let who = shared.label(other);
-    log!(warn, shared, code = "RG0432"; "a send waits for {who}, a JGroups member that has acknowledged nothing so far. If its \
-         stack has no RSVP, its acknowledgement at the levels OnReceive and OnContiguous is read \
-         from STABLE, which takes up to stable.desired_avg_gossip, and at OnDeliver it stays missing"
+    let name = shared.label(other);
+    log!(warn, shared, code = "RG0432";
+        "a synchronous send is waiting for JGroups member {name}, which has not acknowledged any \
+         message yet. If its stack has no RSVP, OnReceive and OnContiguous acknowledgements are \
+         inferred from STABLE, which takes up to STABLE.desired_avg_gossip, and OnDeliver \
+         acknowledgements never arrive"
     );
 }

@@ -1,4 +1,4 @@
-//! The hooks through which services follow a member.
+//! The hooks through which services observe a member.
 
 use super::shared::Shared;
 use crate::StateResponder;
@@ -19,7 +19,7 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
     /// Observes a view, a change of the primary status or an exclusion.
     fn on_membership(&self, _shared: &Shared, _event: &AppEvent) {}
 
-    /// Answers a request for the channel's state, or returns it for the application.
+    /// Handles a request for the channel's state, or returns it for the application.
     fn provide_state(&self, responder: StateResponder) -> Option<StateResponder> {
         Some(responder)
     }

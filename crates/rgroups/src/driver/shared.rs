@@ -1,10 +1,10 @@
-//! What the handles of a channel and its driver have in common.
+//! State shared between a channel's handles and its driver.
 
 use super::Services;
 use crate::driver::command_queue::CommandQueue;
 use crate::driver::event_queue::EventQueue;
 use crate::driver::size_limits::SizeLimits;
-use crate::driver::state::{Acceptor, Cut, Form};
+use crate::driver::state::{Acceptor, Cut, TransferMode};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Stats};
 use crate::{Address, View};
@@ -19,38 +19,37 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How a channel ended.
+/// Whether and how a channel has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
-    /// It has not.
+    /// The channel is still running.
     Running,
-    /// We left; the coordinator confirmed it, or there was nobody else.
+    /// The member left, and either the coordinator confirmed it or the member was alone.
     Confirmed,
-    /// We went without an answer.
+    /// The member ended without a confirmation.
     Unconfirmed,
 }
 
-/// What those who watch views see.
+/// The value published to view watchers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Watched {
+pub(crate) struct ViewState {
     /// `None` before the first view.
     pub(crate) view: Option<View>,
-    /// Nothing follows.
+    /// Whether the channel has ended.
     pub(crate) closed: bool,
 }
 
-/// What those who watch leaders see.
+/// The value published to leader watchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Leading {
-    /// How often that changed; 0: it is not known yet.
+pub(crate) struct LeaderState {
+    /// The number of leader changes, or 0 while the leader is still undetermined.
     pub(crate) changes: u64,
     pub(crate) leader: Option<Address>,
     pub(crate) closed: bool,
 }
 
-impl Leading {
-    /// What holds for a view with this coordinator, where this is said of it. Returns whether that is
-    /// new.
+impl LeaderState {
+    /// Updates the leader from a view's coordinator and primary status. Returns whether it changed.
     pub(crate) fn set(
         &mut self,
         coordinator: Address,
@@ -65,13 +64,13 @@ impl Leading {
         is_new
     }
 
-    /// Nothing follows.
+    /// Marks the channel as ended.
     pub(crate) fn close(&mut self) {
         self.closed = true;
     }
 }
 
-/// Real time as the stack sees it.
+/// Converts between the monotonic system clock and the stack's [`Time`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: Instant,
@@ -86,14 +85,14 @@ impl Clock {
         Time(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// The same as the system measures it; far in the future at the latest.
+    /// Converts a stack time to an [`Instant`]. On overflow, returns an instant in the far future.
     pub(crate) fn instant(&self, at: Time) -> Instant {
         const FAR: Duration = Duration::from_secs(30 * 365 * 86_400);
         self.origin.checked_add(Duration::from_nanos(at.0)).unwrap_or_else(|| Instant::now() + FAR)
     }
 }
 
-/// Shared by all handles and the driver.
+/// The state shared by all handles and the driver.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) local: Address,
@@ -103,45 +102,45 @@ pub(crate) struct Shared {
     pub(crate) commands: CommandQueue,
     pub(crate) events: EventQueue,
     pub(crate) largest: SizeLimits,
-    /// Consumption is reported when this many bytes have come together, or nothing is left to read.
+    /// Consumption is reported to the stack after this many bytes, or when no events are left.
     pub(crate) report_consumed: u64,
-    /// Where other members are looked for, in words.
-    pub(crate) asked: String,
-    pub(crate) view: watch::Sender<Watched>,
-    pub(crate) leading: watch::Sender<Leading>,
+    /// A description of where discovery searches for members, for the log.
+    pub(crate) discovery_targets: String,
+    pub(crate) view: watch::Sender<ViewState>,
+    pub(crate) leading: watch::Sender<LeaderState>,
     pub(crate) ended: watch::Sender<Ended>,
-    /// Set if the leave gave messages up.
+    /// Set if the leave abandoned undelivered messages.
     pub(crate) undelivered: OnceLock<CloseError>,
-    /// Names of members, as they are learned.
+    /// The logical names of members, updated as they become known.
     pub(crate) names: watch::Sender<HashMap<Uuid, Arc<str>>>,
     pub(crate) stats: Mutex<Stats>,
-    /// Who makes a send wait, once that has taken a second.
+    /// The members that block a send, set once it has been blocked for a second.
     pub(crate) blocked: Mutex<Option<Blocked>>,
     pub(crate) cuts: Cuts,
-    /// What this member says of its view, if the stack has PRIMARY.
+    /// This member's primary claim for its view, if the stack has PRIMARY.
     pub(crate) claim: Mutex<Option<PrimaryClaim>>,
-    /// Until then sends may enter without asking the stack about the view, in nanoseconds of the
-    /// clock.
+    /// The [`Clock`] time, in nanoseconds, until which sends are admitted without checking the
+    /// primary status with the stack.
     pub(crate) sends_until: AtomicU64,
-    /// How states travel, and the socket that others read ours from once one has asked.
-    pub(crate) form: Form,
-    pub(crate) acceptor: Mutex<Listening>,
+    /// The state transfer method. `acceptor` is the listener from which requesters read the state.
+    pub(crate) form: TransferMode,
+    pub(crate) acceptor: Mutex<ListenerState>,
     pub(crate) services: Services,
 }
 
-/// The socket of STATE_SOCK.
+/// The state of the STATE_SOCK listener.
 #[derive(Debug, Default)]
-pub(crate) enum Listening {
-    /// Nobody has asked.
+pub(crate) enum ListenerState {
+    /// No member has requested the state yet.
     #[default]
-    Not,
-    At(Arc<Acceptor>),
+    Unopened,
+    Open(Arc<Acceptor>),
     /// The channel has ended.
     Ended,
 }
 
-/// What the state that was fetched last contains. The reader of events looks at the number only,
-/// until it changes.
+/// The cut of the most recently fetched state. The event reader checks only `number` until it
+/// changes, which avoids taking the lock.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
     number: AtomicU64,
@@ -149,7 +148,7 @@ pub(crate) struct Cuts {
 }
 
 impl Cuts {
-    /// A state was fetched.
+    /// Records the contents of a fetched state, and returns the number of the new cut.
     pub(crate) fn add(&self, contains: Contents) -> u64 {
         let number = self.number() + 1;
         let cut = Arc::new(Cut::new(number, contains));
@@ -158,7 +157,7 @@ impl Cuts {
         number
     }
 
-    /// How many states were fetched.
+    /// Returns the number of states fetched so far.
     pub(crate) fn number(&self) -> u64 {
         self.number.load(Ordering::Acquire)
     }
@@ -168,7 +167,7 @@ impl Cuts {
     }
 }
 
-/// A wait that was told of.
+/// A blocked send that the stack has reported.
 #[derive(Clone, Debug)]
 pub(crate) struct Blocked {
     pub(crate) by: Vec<Address>,
@@ -176,13 +175,13 @@ pub(crate) struct Blocked {
 }
 
 impl Shared {
-    /// Whether sends are stopped because the view is not known to be the primary one.
+    /// Returns whether sends are refused because the view is not known to be primary.
     pub(crate) fn is_outside(&self) -> bool {
         let until = self.sends_until.load(Ordering::Relaxed);
         until != u64::MAX && until <= self.clock.now().0
     }
 
-    /// What this member says of its view from now on.
+    /// Publishes this member's primary claim.
     pub(crate) fn set_claim(&self, claim: Option<PrimaryClaim>) {
         let until = match claim {
             Some(PrimaryClaim {
@@ -200,7 +199,7 @@ impl Shared {
         *self.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
     }
 
-    /// Counters, as of the last turn of the driver.
+    /// Returns the counters as of the driver's last turn.
     pub(crate) fn stats(&self) -> Stats {
         let mut s = *self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         s.dropped_over_inbound_limit = self.events.gauges().3;
@@ -221,27 +220,29 @@ impl Shared {
         }
     }
 
-    /// The socket that others read our state from; opened when first needed.
+    /// Returns the STATE_SOCK listener, and opens it on first use.
     pub(crate) fn acceptor(
         &self,
         open: impl FnOnce() -> io::Result<Arc<Acceptor>>,
     ) -> io::Result<Arc<Acceptor>> {
         let mut listening = self.acceptor.lock().unwrap_or_else(PoisonError::into_inner);
         match &*listening {
-            Listening::At(acceptor) => Ok(Arc::clone(acceptor)),
-            Listening::Ended => Err(io::Error::other("the channel is closed")),
-            Listening::Not => {
+            ListenerState::Open(acceptor) => Ok(Arc::clone(acceptor)),
+            ListenerState::Ended => Err(io::Error::other("the channel is closed")),
+            ListenerState::Unopened => {
                 let acceptor = open()?;
-                *listening = Listening::At(Arc::clone(&acceptor));
+                *listening = ListenerState::Open(Arc::clone(&acceptor));
                 Ok(acceptor)
             }
         }
     }
 
-    /// No more connections for states.
+    /// Closes the STATE_SOCK listener permanently.
     pub(crate) fn stop_listening(&self) {
         let mut listening = self.acceptor.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Listening::At(acceptor) = std::mem::replace(&mut *listening, Listening::Ended) {
+        if let ListenerState::Open(acceptor) =
+            std::mem::replace(&mut *listening, ListenerState::Ended)
+        {
             drop(listening);
             acceptor.stop();
         }
@@ -251,8 +252,8 @@ impl Shared {
         self.names.borrow().get(&member.0).cloned()
     }
 
-    /// The logical name, or the short address. Names come from the network: control characters
-    /// are escaped.
+    /// Returns the member's logical name, or else its short address. Control characters are escaped
+    /// because names come from the network.
     pub(crate) fn label(&self, member: Address) -> String {
         match self.name_of(member) {
             Some(n) => n.escape_debug().to_string(),

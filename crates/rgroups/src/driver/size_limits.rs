@@ -1,4 +1,5 @@
-//! Up to which size the stack never refuses a message. Only such are accepted before it has seen them.
+//! Payload sizes that the stack is guaranteed to accept. Only messages within these limits are
+//! admitted before the stack has seen them.
 
 use rgroups_core::node::QueueId;
 use rgroups_core::plan::StackPlan;
@@ -7,7 +8,7 @@ use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::stack::size;
 use rgroups_core::{Query, Stack};
 
-/// Payload bytes, by line.
+/// Maximum payload size of each kind of send queue, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SizeLimits {
     free: u64,
@@ -16,9 +17,10 @@ pub(crate) struct SizeLimits {
 }
 
 impl SizeLimits {
-    /// What is not cut must fit a packet, and the credit of its line.
+    /// Computes the limits. An unfragmented message must fit in a packet and in the maximum credit
+    /// of its queue.
     pub(crate) fn new(stack: &Stack, plan: &StackPlan, cluster: &str) -> Self {
-        // The stack does not know its cluster yet.
+        // The stack does not know the cluster name yet, so subtract its length here.
         let free = stack
             .ask(|reply| Query::MaxPayload(reply))
             .unwrap_or(size::LARGEST)
@@ -26,7 +28,7 @@ impl SizeLimits {
         let mut multicast = plan.config::<MfcConfig>().map_or(u64::MAX, |c| c.max_credits.0);
         let unicast = plan.config::<UfcConfig>().map_or(u64::MAX, |c| c.max_credits.0);
         if plan.config::<SequencerConfig>().is_some() {
-            // An ordered multicast goes to the sequencer as a unicast first.
+            // An ordered multicast is first forwarded to the sequencer as a unicast.
             multicast = multicast.min(unicast).saturating_sub(size::WRAPPING);
         }
         let fragment = stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(size::LARGEST);
@@ -35,8 +37,8 @@ impl SizeLimits {
     }
 
     #[inline]
-    pub(crate) fn of(&self, line: QueueId) -> usize {
-        (match line {
+    pub(crate) fn of(&self, queue: QueueId) -> usize {
+        (match queue {
             QueueId::Free => self.free,
             QueueId::Multicast => self.multicast,
             QueueId::Unicast(_) => self.unicast,

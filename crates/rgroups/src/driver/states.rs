@@ -1,26 +1,27 @@
-//! States that are being fetched and given.
+//! Tracks the state transfers in which this member is the requester or the provider.
 
 use crate::driver::event_queue::Item;
 use crate::driver::shared::Shared;
-use crate::driver::state::{Fetched, Form, Inflow, Outlet, fetch_from_socket};
+use crate::driver::state::{Fetched, Inflow, Outlet, TransferMode, fetch_from_socket};
 use bytes::Bytes;
 use rgroups_core::{AppEvent, OpId};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-/// Those of one member.
+/// The active state transfers of one member.
 #[derive(Debug, Default)]
 pub(crate) struct States {
     fetches: HashMap<OpId, Arc<Inflow>>,
-    /// States that their readers have put together, until the stack says where they belong.
+    /// States that their readers have reassembled, held until the stack reports their position in
+    /// the event stream.
     whole: HashMap<OpId, Bytes>,
     fetched: Vec<(Arc<Inflow>, Fetched)>,
-    gifts: HashMap<u64, Weak<Outlet>>,
+    outlets: HashMap<u64, Weak<Outlet>>,
 }
 
 impl States {
-    pub(crate) fn fetch(&mut self, op: OpId, told: Arc<Inflow>) {
-        self.fetches.insert(op, told);
+    pub(crate) fn fetch(&mut self, op: OpId, inflow: Arc<Inflow>) {
+        self.fetches.insert(op, inflow);
     }
 
     pub(crate) fn taken(&mut self, op: OpId, whole: Option<Bytes>) {
@@ -29,73 +30,75 @@ impl States {
         }
     }
 
-    pub(crate) fn give(&mut self, request: u64, outlet: &Arc<Outlet>) {
-        self.gifts.retain(|_, outlet| outlet.strong_count() > 0);
-        self.gifts.insert(request, Arc::downgrade(outlet));
+    pub(crate) fn provide(&mut self, request: u64, outlet: &Arc<Outlet>) {
+        self.outlets.retain(|_, outlet| outlet.strong_count() > 0);
+        self.outlets.insert(request, Arc::downgrade(outlet));
     }
 
-    /// What the stack says of states; what it means to the reader of events.
-    pub(crate) fn tell(&mut self, shared: &Arc<Shared>, ev: AppEvent) -> Option<Item> {
+    /// Handles a state transfer event of the stack. Returns the item to add to the event queue, if
+    /// any.
+    pub(crate) fn handle_event(&mut self, shared: &Arc<Shared>, ev: AppEvent) -> Option<Item> {
         match ev {
             AppEvent::StateBegins { op, attempt, provider, socket } => {
                 let inflow = self.fetches.get(&op)?;
                 inflow.begins(attempt, provider);
-                if let (Form::Socket(form), Some(at)) = (&shared.form, socket) {
+                if let (TransferMode::Socket(form), Some(at)) = (&shared.form, socket) {
                     fetch_from_socket(shared, inflow, form, (op, attempt), at);
                 }
             }
             AppEvent::StatePart { op, bytes } => self.fetches.get(&op)?.bytes(bytes),
             AppEvent::StateEnds { op } => {
                 let inflow = self.fetches.get(&op)?;
-                // Of a connection its reader sees the end.
-                if let Form::Parts { .. } | Form::Whole = shared.form {
+                // With STATE_SOCK, the reader detects the end from the connection's EOF.
+                if let TransferMode::Parts { .. } | TransferMode::Whole = shared.form {
                     inflow.ends();
                 }
             }
             AppEvent::StateFetched { op, result } => return self.fetched(shared, op, result),
             AppEvent::StateSent { request, bytes } => self.outlet(request)?.sent(bytes),
-            AppEvent::StateAbandoned { request, why } => self.outlet(request)?.over(why),
+            AppEvent::StateAbandoned { request, why } => self.outlet(request)?.abort(why),
             _ => {}
         }
         None
     }
 
     fn outlet(&self, request: u64) -> Option<Arc<Outlet>> {
-        self.gifts.get(&request)?.upgrade()
+        self.outlets.get(&request)?.upgrade()
     }
 
-    /// What the application has not read and the state contains is not for it any more.
+    /// Completes a fetch. On success, records a cut, so that the event reader skips unread messages
+    /// that the state already contains.
     fn fetched(&mut self, shared: &Shared, op: OpId, result: Fetched) -> Option<Item> {
-        let put_together = self.whole.remove(&op);
+        let reassembled = self.whole.remove(&op);
         let item = match &result {
             Ok(Some(f)) => {
                 let cut = shared.cuts.add(f.contains.clone());
-                let in_one_message = matches!(shared.form, Form::Whole);
+                let in_one_message = matches!(shared.form, TransferMode::Whole);
                 let whole = in_one_message.then(|| f.state.clone().unwrap_or_default());
-                Some(Item::State { cut, bytes: put_together.or(whole) })
+                Some(Item::State { cut, bytes: reassembled.or(whole) })
             }
             Ok(None) | Err(_) => None,
         };
-        if let Some(told) = self.fetches.remove(&op) {
-            self.fetched.push((told, result));
+        if let Some(inflow) = self.fetches.remove(&op) {
+            self.fetched.push((inflow, result));
         }
         item
     }
 
-    /// Tells those whose calls have ended.
+    /// Notifies the callers of completed fetches.
     pub(crate) fn reply(&mut self) {
-        for (told, fetched) in self.fetched.drain(..) {
-            told.close(fetched);
+        for (inflow, fetched) in self.fetched.drain(..) {
+            inflow.close(fetched);
         }
     }
 
-    /// Whatever happens, nobody waits in vain.
+    /// Ends all transfers, so that no caller waits forever.
     pub(crate) fn close(&mut self) {
         self.reply();
-        self.fetches.drain().for_each(|(_, told)| told.shut());
-        for (_, outlet) in self.gifts.drain() {
+        self.fetches.drain().for_each(|(_, inflow)| inflow.shut());
+        for (_, outlet) in self.outlets.drain() {
             if let Some(outlet) = outlet.upgrade() {
-                outlet.over("the channel is closed".into());
+                outlet.abort("the channel is closed".into());
             }
         }
     }

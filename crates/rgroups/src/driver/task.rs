@@ -11,8 +11,8 @@ use tokio::runtime::Handle;
 #[expect(unsafe_code, reason = "tokio has no safe way to register a descriptor")]
 pub(crate) fn spawn(member: Member) -> io::Result<()> {
     let runtime = Handle::try_current().map_err(io::Error::other)?;
-    // SAFETY: the descriptor is the member's `mio::Poll`, which is never replaced and is closed only
-    // when the member is dropped.
+    // SAFETY: the descriptor is the member's `mio::Poll`, which is never replaced and is closed
+    // only when the member is dropped.
     let member = unsafe { AsyncFd::register_with_interest(member, Interest::READABLE) }?;
     runtime.spawn(run(member));
     Ok(())

@@ -1,12 +1,12 @@
-//! One thread per channel.
+//! Runs a member on a dedicated thread.
 
 use super::Member;
 use std::{io, thread};
 
-/// Runs the member until it ends.
+/// Spawns a thread that runs the member until it ends.
 pub(crate) fn spawn(mut member: Member) -> io::Result<()> {
     let name = format!("rgroups {}", member.name().chars().take(24).collect::<String>());
-    // A thread name cannot hold a zero, which a logical name may.
+    // A logical name may contain NUL, but a thread name may not.
     let name = name.replace('\0', "");
     thread::Builder::new().name(name).spawn(move || while member.wait_and_turn(None) {})?;
     Ok(())

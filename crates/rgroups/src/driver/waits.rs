@@ -1,47 +1,47 @@
-//! Waits for credit, told at most once a minute for each set of members that are waited for.
+//! Rate limiting of blocked-send warnings: at most one per minute for each set of blocking members.
 
 use crate::Address;
 use rgroups_core::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long those like the last one told are only counted.
+/// Time after a warning during which similar ones are only counted.
 const PERIOD: Duration = Duration::from_secs(60);
-/// So many sets are told apart; beyond, each wait is told.
-const MAX: usize = 64;
+/// Maximum number of member sets tracked. Waits for further sets are always logged.
+const MAX_SETS: usize = 64;
 
-/// What was told, by who was waited for.
+/// The last warning for each set of blocking members.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    told: BTreeMap<Vec<Address>, Told>,
+    logged: BTreeMap<Vec<Address>, Logged>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct Logged {
     at: Time,
-    /// Waits like it since then.
-    untold: u64,
+    /// The number of warnings suppressed since then.
+    suppressed: u64,
 }
 
 impl Waits {
-    /// A send waits for `by`. `Some` if that is to be told now: how many like it were not, and since
-    /// how long.
+    /// Records a send that is blocked by the members `by`. If it should be logged now, returns the
+    /// number of suppressed warnings and the time since the last logged one.
     pub(super) fn note(&mut self, now: Time, by: &[Address]) -> Option<(u64, Duration)> {
         let mut by = by.to_vec();
         by.sort_unstable();
-        if let Some(told) = self.told.get_mut(&by) {
-            let since = now.since(told.at);
+        if let Some(logged) = self.logged.get_mut(&by) {
+            let since = now.since(logged.at);
             if since < PERIOD {
-                told.untold += 1;
+                logged.suppressed += 1;
                 return None;
             }
-            let untold = told.untold;
-            *told = Told { at: now, untold: 0 };
-            return Some((untold, since));
+            let suppressed = logged.suppressed;
+            *logged = Logged { at: now, suppressed: 0 };
+            return Some((suppressed, since));
         }
-        self.told.retain(|_, t| now.since(t.at) < PERIOD || t.untold > 0);
-        if self.told.len() < MAX {
-            self.told.insert(by, Told { at: now, untold: 0 });
+        self.logged.retain(|_, t| now.since(t.at) < PERIOD || t.suppressed > 0);
+        if self.logged.len() < MAX_SETS {
+            self.logged.insert(by, Logged { at: now, suppressed: 0 });
         }
         Some((0, Duration::ZERO))
     }
@@ -57,23 +57,23 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_the_same_members_are_told_once_a_minute() {
+    fn blocked_warnings_are_logged_once_a_minute() {
         let mut w = Waits::default();
         let (b, c) = (Address(Uuid::new(1, 2)), Address(Uuid::new(1, 3)));
         assert_eq!(w.note(at(0), &[b, c]), Some((0, Duration::ZERO)));
         assert_eq!(w.note(at(5), &[c, b]), None);
-        assert_eq!(w.note(at(10), &[b]), Some((0, Duration::ZERO)), "others are waited for");
+        assert_eq!(w.note(at(10), &[b]), Some((0, Duration::ZERO)), "a different set");
         assert_eq!(w.note(at(59), &[b, c]), None);
         assert_eq!(w.note(at(65), &[b, c]), Some((2, Duration::from_secs(65))));
         assert_eq!(w.note(at(70), &[b, c]), None);
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn history_is_bounded() {
         let mut w = Waits::default();
         for n in 0..1_000 {
             assert!(w.note(at(0), &[Address(Uuid::new(n, 1))]).is_some());
         }
-        assert_eq!(w.told.len(), MAX);
+        assert_eq!(w.logged.len(), MAX_SETS);
     }
 }

@@ -1,16 +1,18 @@
-//! Network faults on request, below everything: peers whose packets vanish. Used to show what a
-//! partition does (`rgroups up-ctl partition`); with an empty set it costs one comparison.
+//! Fault injection at the socket level: drops all traffic to and from selected peers.
+//!
+//! `rgroups up-ctl partition` uses it to simulate a partition. With no peer blocked, the overhead
+//! is one comparison.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Peers that cannot be reached, by the physical address of their transport.
+/// The blocked peers, by the physical address of their transport.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
     peers: BTreeSet<SocketAddr>,
 }
 
-/// FD_SOCK2 listens this far above the transport's port, or a little further.
+/// Offsets from the transport's port at which FD_SOCK2 listens by default.
 const MONITOR_OFFSETS: std::ops::RangeInclusive<u16> = 100..=103;
 
 impl Faults {
@@ -18,12 +20,12 @@ impl Faults {
         Self { peers: peers.into_iter().collect() }
     }
 
-    /// Whether datagrams of and to this address are dropped.
+    /// Returns whether datagrams to and from `peer` are dropped.
     pub(crate) fn blocks(&self, peer: SocketAddr) -> bool {
         !self.peers.is_empty() && self.peers.contains(&peer)
     }
 
-    /// Whether connections to this listener, the transport's or FD_SOCK2's, lead nowhere.
+    /// Returns whether `to` is the transport or FD_SOCK2 listener of a blocked peer.
     pub(crate) fn blocks_stream(&self, to: SocketAddr) -> bool {
         if self.peers.is_empty() {
             return false;
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blocked_peer_is_unreachable_on_its_monitor_ports_too() {
+    fn blocking_a_peer_covers_its_monitor_ports() {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let f = Faults::new([at(7800)]);
         assert!(f.blocks(at(7800)) && !f.blocks(at(7900)));

@@ -1,6 +1,6 @@
-//! Members of one process that exchange datagrams through memory: the network of the `in_process`
-//! preset. Behaves as UDP with multicast does, including its freedom to lose what a receiver has
-//! no room for.
+//! An in-memory datagram network for members of one process, used by the `in_process` preset.
+//!
+//! It behaves like UDP with multicast, and drops datagrams when a receiver's queue is full.
 
 use super::NetCounters;
 use super::faults::Faults;
@@ -14,17 +14,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
-/// Bytes that may wait for one receiver; more are dropped.
+/// Maximum bytes queued for one receiver. Further datagrams are dropped.
 const QUEUE_LIMIT: usize = 64_000_000;
-/// Datagrams a receiver takes in one turn.
+/// Maximum datagrams received per turn.
 const PER_TURN: usize = 64;
 
 type Hubs = HashMap<String, Arc<Hub>>;
 
 fn hubs() -> MutexGuard<'static, Hubs> {
     static HUBS: OnceLock<Mutex<Hubs>> = OnceLock::new();
-    // The map is consistent whatever a panicking holder did: it is only ever inserted into or
-    // removed from.
+    // Poisoning is harmless: single insertions and removals leave the map consistent.
     HUBS.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -46,36 +45,36 @@ struct Queue {
     bytes: usize,
 }
 
-/// What became of a datagram.
+/// The result of adding a datagram to a mailbox.
 enum Put {
-    /// The mailbox was empty: its owner may be asleep.
+    /// The mailbox was empty, so its owner may need a wakeup.
     First,
-    /// The owner was woken before and has not looked yet.
+    /// The owner was already woken and has not emptied the mailbox yet.
     More,
     Full,
 }
 
-/// A member's place in a hub.
+/// A member's endpoint in a hub.
 #[derive(Debug)]
 pub(crate) struct Port {
     name: String,
     hub: Arc<Hub>,
     number: u16,
     mailbox: Arc<Mailbox>,
-    /// The last datagram to the group was for nobody, which is to be told.
+    /// Whether a multicast found no other member and `NoHubPeers` has yet to be emitted.
     alone: bool,
     to_wake: Vec<Arc<Mailbox>>,
 }
 
-/// Hub addresses are loopback addresses with a port of their own kind.
+/// Returns the address of a hub port: the loopback address with a virtual port number.
 fn address(number: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, number).into()
 }
 
 impl Port {
-    /// Takes a place in the hub of this name, which is created for its first member.
+    /// Opens a port in the hub `name`, and creates the hub if needed.
     pub(crate) fn open(name: &str, waker: Arc<Waker>) -> io::Result<Port> {
-        // Held until the place is taken: a hub without members is removed.
+        // Hold the lock until the port is inserted, because an empty hub may be removed.
         let mut hubs = hubs();
         let hub = Arc::clone(hubs.entry(name.to_owned()).or_default());
         let mailbox =
@@ -102,7 +101,7 @@ impl Port {
         self.alone || self.mailbox.filled.load(Ordering::Acquire)
     }
 
-    /// Puts a datagram into the mailboxes it is for; their owners are woken by [`Port::flush`].
+    /// Adds a datagram to the destination mailboxes. [`Port::flush`] wakes their owners.
     pub(crate) fn send(&mut self, to: Cast, bytes: &Bytes, counters: &mut NetCounters) {
         let from = self.address();
         let ports = self.hub.ports.read().unwrap_or_else(PoisonError::into_inner);
@@ -129,7 +128,7 @@ impl Port {
 
     pub(crate) fn flush(&mut self) {
         for m in self.to_wake.drain(..) {
-            // A member whose waker fails is going away; its datagrams are lost with it.
+            // The waker fails only if the member is shutting down, so its datagrams do not matter.
             let _ = m.waker.wake();
         }
     }

@@ -1,9 +1,9 @@
-//! Many datagrams in one system call, and reads into memory that was not cleared first: the only
-//! unsafe code of the workspace outside of tests. Where `sendmmsg` does not exist, one call per
-//! datagram does the same.
+//! Batched datagram I/O (`sendmmsg`, `recvmmsg`) and reads into uninitialized memory.
 //!
-//! On Linux small datagrams of one length to one address pass the kernel as one (`UDP_SEGMENT`, `UDP_GRO`).
-//! On the wire each is a datagram of its own.
+//! Platforms without `sendmmsg` fall back to one system call per datagram.
+//!
+//! On Linux, small datagrams with the same length and destination pass through the kernel as one
+//! buffer (`UDP_SEGMENT`, `UDP_GRO`). They are still separate datagrams on the wire.
 
 #![allow(unsafe_code)]
 
@@ -15,29 +15,29 @@ use std::net::SocketAddr;
 
 /// Datagrams per system call.
 pub(crate) const BATCH: usize = 64;
-/// Room for one received datagram of any size.
+/// Size of a receive buffer in bytes, enough for any datagram.
 pub(crate) const SLOT: usize = 65_536;
-/// A datagram below this is copied out, so that its slot can be used again: keeping a slice of it
-/// would pin [`SLOT`] bytes.
+/// Datagrams smaller than this many bytes are copied so that their slot can be reused. A slice
+/// would pin all [`SLOT`] bytes.
 const COPY_BELOW: usize = SLOT / 2;
 
-/// What one call has received.
+/// The result of one receive call.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Received {
-    /// How many of the slots were filled.
+    /// The number of slots filled.
     pub(crate) slots: usize,
-    /// How many datagrams have found no room in this socket so far, if the kernel says.
+    /// The socket's cumulative count of receive buffer drops, if the kernel reports it.
     pub(crate) overflowed: Option<u32>,
 }
 
-/// Buffers that are received into.
+/// Reusable receive buffers.
 #[derive(Debug)]
 pub(crate) struct Slots {
     buffers: Box<[BytesMut; BATCH / 4]>,
 }
 
 impl Slots {
-    /// Allocates nothing yet.
+    /// Creates the slots. The buffers are allocated on first use.
     pub(crate) fn new() -> Self {
         Self { buffers: Box::default() }
     }
@@ -50,7 +50,7 @@ impl Slots {
         }
     }
 
-    /// The first `n` bytes of buffer `i`, whose length has been set to `n`.
+    /// Takes the contents of buffer `i`, whose length must be that of the received data.
     fn take(&mut self, i: usize) -> Bytes {
         let b = &mut self.buffers[i];
         if b.len() < COPY_BELOW {
@@ -63,7 +63,7 @@ impl Slots {
     }
 }
 
-/// Reads up to `buffer`'s free room from a connection. `Ok(0)` is the end of the stream.
+/// Reads from a connection into the spare capacity of `buffer`. `Ok(0)` means EOF.
 pub(crate) fn read_stream(stream: &TcpStream, buffer: &mut BytesMut) -> io::Result<usize> {
     let n = SockRef::from(stream).recv(buffer.spare_capacity_mut())?;
     // SAFETY: the kernel initialised the first `n` bytes of the spare capacity.
@@ -78,13 +78,13 @@ mod imp {
     use std::mem::MaybeUninit;
     use std::os::fd::AsRawFd;
 
-    /// The largest payload that fits a frame of Ethernet, with IPv6 too.
-    const LARGEST_SEGMENT: usize = 1_452;
-    /// What the kernel takes as one: datagrams, and bytes.
-    const MOST_SEGMENTS: usize = 64;
-    const MOST_JOINED: usize = 65_000;
+    /// The largest UDP payload that fits in an Ethernet frame with either IP version, in bytes.
+    const MAX_SEGMENT_SIZE: usize = 1_452;
+    /// Limits of one GSO buffer, in datagrams and in bytes.
+    const MAX_SEGMENTS: usize = 64;
+    const MAX_GSO_BYTES: usize = 65_000;
 
-    /// A control message with a number of up to 32 bits, laid out as `CMSG_SPACE` has it.
+    /// A control message with up to 32 bits of data, padded as by `CMSG_SPACE`.
     #[repr(C)]
     #[derive(Clone, Copy)]
     struct Control {
@@ -108,8 +108,8 @@ mod imp {
         }
     }
 
-    /// Asks for joined datagrams, and for the count of those that find no room. Tells whether the kernel
-    /// can join what is sent: one that cannot would send it as one large datagram.
+    /// Enables GRO and the reporting of receive buffer drops. Returns whether the kernel supports
+    /// GSO; a kernel that does not would send a segmented buffer as one large datagram.
     pub(crate) fn offload(socket: &UdpSocket) -> bool {
         let set = |level, name, value: libc::c_int| {
             let length = size_of_val(&value) as libc::socklen_t;
@@ -124,25 +124,25 @@ mod imp {
         set(libc::SOL_UDP, libc::UDP_SEGMENT, 0)
     }
 
-    /// How many datagrams at the front of `list` can leave as one.
-    pub(crate) fn joinable(list: &[(SocketAddr, Bytes)]) -> usize {
-        let small = list.first().filter(|(_, b)| (1..=LARGEST_SEGMENT).contains(&b.len()));
+    /// Returns how many datagrams at the front of `list` can be sent as one GSO buffer.
+    pub(crate) fn gso_batch_len(list: &[(SocketAddr, Bytes)]) -> usize {
+        let small = list.first().filter(|(_, b)| (1..=MAX_SEGMENT_SIZE).contains(&b.len()));
         let Some((to, first)) = small else { return 1 };
-        let most = MOST_SEGMENTS.min(MOST_JOINED / first.len());
-        list.iter().take(most).take_while(|(t, b)| t == to && b.len() == first.len()).count()
+        let max_count = MAX_SEGMENTS.min(MAX_GSO_BYTES / first.len());
+        list.iter().take(max_count).take_while(|(t, b)| t == to && b.len() == first.len()).count()
     }
 
-    /// Sends from the front of `list`, with `join` several as one; tells how many the kernel took (at
-    /// least one) or why it took none.
+    /// Sends datagrams from the front of `list`, with GSO if `use_gso` is set. Returns the number
+    /// sent (at least one), or an error if none was sent.
     pub(crate) fn send(
         socket: &UdpSocket,
         list: &[(SocketAddr, Bytes)],
-        join: bool,
+        use_gso: bool,
     ) -> io::Result<usize> {
         let mut runs: Vec<(SockAddr, usize, Control)> = Vec::with_capacity(list.len().min(BATCH));
         let mut taken = 0;
         while let Some((to, first)) = list.get(taken).filter(|_| runs.len() < BATCH) {
-            let count = if join { joinable(&list[taken..]) } else { 1 };
+            let count = if use_gso { gso_batch_len(&list[taken..]) } else { 1 };
             runs.push((SockAddr::from(*to), count, Control::segments_of(first.len() as u16)));
             taken += count;
         }
@@ -168,8 +168,9 @@ mod imp {
             }
             headers.push(h);
         }
-        // SAFETY: `headers` holds `n` entries whose addresses, controls and parts point into `runs`,
-        // `parts` and `list`, all of which outlive the call; the kernel only reads through them.
+        // SAFETY: `headers` holds `n` entries whose addresses, controls and parts point into
+        // `runs`, `parts` and `list`, all of which outlive the call; the kernel only reads through
+        // them.
         let sent = unsafe {
             libc::sendmmsg(
                 socket.as_raw_fd(),
@@ -192,8 +193,8 @@ mod imp {
         let n = slots.buffers.len();
         let mut names: [_; BATCH / 4] = std::array::from_fn(|_| SockAddrStorage::zeroed());
         let mut parts = slots.buffers.each_mut().map(|b| {
-            let room: &mut [MaybeUninit<u8>] = b.spare_capacity_mut();
-            libc::iovec { iov_base: room.as_mut_ptr().cast(), iov_len: room.len() }
+            let spare: &mut [MaybeUninit<u8>] = b.spare_capacity_mut();
+            libc::iovec { iov_base: spare.as_mut_ptr().cast(), iov_len: spare.len() }
         });
         // SAFETY: all-zero is a valid value of these plain C structures.
         let mut headers: [libc::mmsghdr; BATCH / 4] = unsafe { std::mem::zeroed() };
@@ -228,19 +229,19 @@ mod imp {
             unsafe { b.set_len((h.msg_len as usize).min(b.capacity())) };
             // SAFETY: the kernel wrote an address of this length into `name`.
             let from = unsafe { SockAddr::new(name, h.msg_hdr.msg_namelen) };
-            let told = |what| {
+            let control_value = |kind| {
                 let control =
-                    controls[i].iter().find(|c| (c.header.cmsg_level, c.header.cmsg_type) == what);
+                    controls[i].iter().find(|c| (c.header.cmsg_level, c.header.cmsg_type) == kind);
                 control.map(|c| u32::from_ne_bytes(c.data))
             };
-            overflowed = told((libc::SOL_SOCKET, libc::SO_RXQ_OVFL)).or(overflowed);
-            let each = told((libc::SOL_UDP, libc::UDP_GRO))
+            overflowed = control_value((libc::SOL_SOCKET, libc::SO_RXQ_OVFL)).or(overflowed);
+            let segment_size = control_value((libc::SOL_UDP, libc::UDP_GRO))
                 .filter(|n| *n > 0)
                 .map_or(SLOT, |n| n as usize);
             let mut bytes = slots.take(i);
             if let Some(from) = from.as_socket() {
-                while bytes.len() > each {
-                    sink(from, bytes.split_to(each));
+                while bytes.len() > segment_size {
+                    sink(from, bytes.split_to(segment_size));
                 }
                 sink(from, bytes);
             }
@@ -253,21 +254,21 @@ mod imp {
 mod imp {
     use super::*;
 
-    /// Nothing is joined here.
+    /// Returns false: this platform has no segmentation offload.
     pub(crate) fn offload(_: &UdpSocket) -> bool {
         false
     }
 
-    pub(crate) fn joinable(_: &[(SocketAddr, Bytes)]) -> usize {
+    pub(crate) fn gso_batch_len(_: &[(SocketAddr, Bytes)]) -> usize {
         1
     }
 
-    /// Sends from the front of `list`; tells how many the kernel took (at least one) or why it
-    /// took none.
+    /// Sends datagrams from the front of `list`. Returns the number sent (at least one), or an
+    /// error if none was sent.
     pub(crate) fn send(
         socket: &UdpSocket,
         list: &[(SocketAddr, Bytes)],
-        _join: bool,
+        _use_gso: bool,
     ) -> io::Result<usize> {
         let mut sent = 0;
         for (to, bytes) in list.iter().take(BATCH) {
@@ -312,7 +313,7 @@ mod imp {
     }
 }
 
-pub(crate) use imp::{joinable, offload, receive, send};
+pub(crate) use imp::{gso_batch_len, offload, receive, send};
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
@@ -324,9 +325,9 @@ mod tests {
         (socket, at)
     }
 
-    /// All that is there, and what the calls have said.
+    /// Receives all pending datagrams. Returns them with the result of each receive call.
     fn drain(socket: &UdpSocket) -> (Vec<Bytes>, Vec<Received>) {
-        // Loopback delivers within the call that sends, unless the machine is very busy.
+        // Loopback delivers during the send call, unless the machine is heavily loaded.
         std::thread::sleep(std::time::Duration::from_millis(100));
         let (mut all, mut slots) = (Vec::new(), Slots::new());
         let calls =
@@ -335,23 +336,26 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_that_leave_as_one_arrive_as_they_were_whether_the_receiver_knows_of_that_or_not() {
-        for knows in [true, false] {
+    fn gso_preserves_datagrams_with_and_without_gro() {
+        for receiver_uses_gro in [true, false] {
             let ((from, _), (to, at)) = (socket(), socket());
-            let joins = offload(&from);
-            let joined = knows && offload(&to);
+            let gso = offload(&from);
+            let coalesced = receiver_uses_gro && offload(&to);
             let lengths = [1_400; 50].into_iter().chain([7, 7, 0, 2_000, 2_000]);
             let sent: Vec<Bytes> = lengths.zip(0..).map(|(n, fill)| vec![fill; n].into()).collect();
             let list: Vec<_> = sent.iter().map(|b| (at, b.clone())).collect();
-            assert_eq!(send(&from, &list, joins).expect("sent"), 55);
+            assert_eq!(send(&from, &list, gso).expect("sent"), 55);
             let (got, calls) = drain(&to);
             assert_eq!(got, sent);
-            assert_eq!(calls.iter().map(|c| c.slots).sum::<usize>(), if joined { 6 } else { 55 });
+            assert_eq!(
+                calls.iter().map(|c| c.slots).sum::<usize>(),
+                if coalesced { 6 } else { 55 }
+            );
         }
     }
 
     #[test]
-    fn what_finds_no_room_in_a_socket_is_counted() {
+    fn receive_buffer_drops_are_counted() {
         let ((from, _), (to, at)) = (socket(), socket());
         offload(&to);
         SockRef::from(&to).set_recv_buffer_size(10_000).expect("a small buffer");

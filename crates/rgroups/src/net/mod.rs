@@ -1,8 +1,8 @@
-//! Sockets. The only `unsafe` of the workspace is in [`mmsg`].
+//! Socket I/O. All `unsafe` code of this module is in [`mmsg`].
 //!
-//! A [`Net`] is what one member needs of the network: a pair of datagram sockets or a place in a
-//! hub, listeners, stream connections. It turns readiness into [`RawEvent`]s and carries out
-//! [`RawOp`]s; it never blocks, and no error of a socket ends it (it counts errors instead).
+//! A [`Net`] owns the network resources of one member: two datagram sockets or a port in an
+//! in-process hub, plus listeners and stream connections. It converts readiness into [`RawEvent`]s
+//! and executes [`RawOp`]s. Only [`Net::wait`] blocks. Socket errors are counted and never fatal.
 
 pub(crate) mod bind;
 pub(crate) mod faults;
@@ -15,7 +15,7 @@ pub(crate) mod tcp_conn;
 mod tests;
 pub(crate) mod udp;
 
-use bind::Place;
+use bind::LocalIp;
 use faults::Faults;
 use mio::{Events, Poll, Token, Waker};
 use mping::{MpingPlan, MpingSocket};
@@ -31,7 +31,7 @@ use tcp::Streams;
 const WAKER: Token = Token(0);
 const UDP_UNICAST: Token = Token(1);
 const UDP_MULTICAST: Token = Token(2);
-const BEACON: Token = Token(3);
+const MPING: Token = Token(3);
 const FIRST_STREAM: usize = 8;
 
 /// Counters of a member's sockets.
@@ -41,19 +41,19 @@ pub(crate) struct NetCounters {
     pub(crate) datagrams_received: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
-    /// Datagrams that the kernel refused or that found no room in the queue.
+    /// Outgoing datagrams that the kernel rejected or that did not fit in the queue.
     pub(crate) datagrams_dropped: u64,
-    /// Datagrams that arrived and found no room in a socket of this member (Linux).
+    /// Incoming datagrams that the kernel dropped because a receive buffer was full (Linux only).
     pub(crate) datagrams_overflowed: u64,
-    /// Payload bytes that the socket holds where that last happened.
+    /// Estimated payload capacity of the receive buffer that overflowed last, in bytes.
     pub(crate) overrun_buffer: u64,
-    /// Waits for readiness, reads and writes.
+    /// Number of poll, read and write system calls.
     pub(crate) system_calls: u64,
-    /// System calls that failed in a way that the loop survived.
+    /// Number of non-fatal socket errors.
     pub(crate) errors: u64,
 }
 
-/// How datagrams travel.
+/// The datagram backend.
 #[derive(Debug)]
 enum Datagrams {
     Udp(udp::Udp),
@@ -61,115 +61,115 @@ enum Datagrams {
     None,
 }
 
-/// One member's network.
+/// The sockets of one member.
 #[derive(Debug)]
 pub(crate) struct Net {
     poll: Poll,
     events: Events,
     datagrams: Datagrams,
-    beacon: Option<MpingSocket>,
+    mping: Option<MpingSocket>,
     streams: Streams,
     faults: Faults,
     bound: Bound,
     counters: NetCounters,
 }
 
-/// What a member asks to be bound.
+/// The transport endpoint to bind.
 #[derive(Clone, Debug)]
 pub(crate) enum TransportPlan {
-    /// Datagram sockets.
+    /// UDP sockets.
     Udp(udp::UdpPlan),
-    /// A listener.
+    /// A TCP listener.
     Tcp(tcp::ListenPlan),
-    /// A place in the hub of this name.
+    /// A port in the in-process hub with this name.
     Hub(String),
 }
 
-/// What is told to others instead of the bound address.
+/// Overrides for the address that is advertised to other members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct External {
     pub(crate) addr: Option<IpAddr>,
-    /// 0: the bound one.
+    /// The advertised port, or 0 for the bound port.
     pub(crate) port: u16,
 }
 
 impl External {
-    /// What others are told when we are bound to `at`.
+    /// Returns the advertised address of a socket that is bound to `at`.
     pub(crate) fn announced(self, at: SocketAddr) -> SocketAddr {
-        let mut told = at;
+        let mut advertised = at;
         if let Some(ip) = self.addr {
-            told = SocketAddr::new(ip, at.port());
+            advertised = SocketAddr::new(ip, at.port());
         }
         if self.port != 0 {
-            told.set_port(self.port);
+            advertised.set_port(self.port);
         }
-        told
+        advertised
     }
 }
 
-/// Everything that a member asks to be bound.
+/// All sockets to bind for one member.
 #[derive(Clone, Debug)]
 pub(crate) struct NetPlan {
     pub(crate) endpoint: TransportPlan,
-    /// The listeners of the layers that own streams.
+    /// The listeners of protocols that have their own connections.
     pub(crate) listeners: Vec<(ProtId, Listener)>,
-    /// The multicasts of MPING, if the stack has it.
-    pub(crate) beacon: Option<MpingPlan>,
-    /// How long a call to a peer may take.
+    /// The multicast sockets of MPING, if the stack has it.
+    pub(crate) mping: Option<MpingPlan>,
+    /// Timeout for connecting to a peer.
     pub(crate) connect_timeout: Duration,
 }
 
-/// Why a socket could not be made.
+/// A failure to create or bind a socket.
 #[derive(Debug)]
 pub(crate) struct BindFailure {
-    /// What was asked for.
-    pub(crate) what: String,
+    /// A description of the socket, for the error message.
+    pub(crate) socket: String,
     pub(crate) source: io::Error,
 }
 
 impl BindFailure {
-    pub(crate) fn new(what: impl Into<String>, source: io::Error) -> Self {
-        Self { what: what.into(), source }
+    pub(crate) fn new(socket: impl Into<String>, source: io::Error) -> Self {
+        Self { socket: socket.into(), source }
     }
 }
 
 impl Net {
-    /// Binds everything. Nothing stays open when an error is returned.
+    /// Binds all sockets of `plan`. On error, no socket stays open.
     pub(crate) fn bind(plan: &NetPlan) -> Result<Net, BindFailure> {
-        let NetPlan { endpoint, listeners, beacon, connect_timeout } = plan;
+        let NetPlan { endpoint, listeners, mping, connect_timeout } = plan;
         let poll = Poll::new().map_err(|e| BindFailure::new("poll", e))?;
         let registry = poll.registry();
         let mut streams =
             Streams::new(registry, *connect_timeout).map_err(|e| BindFailure::new("poll", e))?;
-        let (datagrams, transport, place) = match endpoint {
+        let (datagrams, transport, local_ip) = match endpoint {
             TransportPlan::Udp(plan) => {
                 let (udp, at) = udp::Udp::bind(plan, registry, |at| {
                     let port = at.port();
-                    streams.listen_layers(plan.place, port, listeners).is_ok()
+                    streams.listen_layers(plan.local_ip, port, listeners).is_ok()
                 })?;
-                (Datagrams::Udp(udp), at, plan.place)
+                (Datagrams::Udp(udp), at, plan.local_ip)
             }
             TransportPlan::Tcp(plan) => {
                 let at = streams.listen_transport(plan)?;
-                streams.listen_layers(plan.place, at.port(), listeners)?;
-                (Datagrams::None, plan.external.announced(at), plan.place)
+                streams.listen_layers(plan.local_ip, at.port(), listeners)?;
+                (Datagrams::None, plan.external.announced(at), plan.local_ip)
             }
             TransportPlan::Hub(name) => {
                 let waker = Waker::new(registry, WAKER).map_err(|e| BindFailure::new("poll", e))?;
                 let port = hub::Port::open(name, Arc::new(waker))
-                    .map_err(|e| BindFailure::new(format!("a place in hub {name:?}"), e))?;
+                    .map_err(|e| BindFailure::new(format!("a port in hub {name:?}"), e))?;
                 let at = port.address();
-                (Datagrams::Hub(port), at, Place::from(at.ip()))
+                (Datagrams::Hub(port), at, LocalIp::from(at.ip()))
             }
         };
-        streams.place = Some(place);
-        let beacon = beacon.as_ref().map(|b| MpingSocket::bind(b, registry)).transpose()?;
+        streams.local_ip = Some(local_ip);
+        let mping = mping.as_ref().map(|b| MpingSocket::bind(b, registry)).transpose()?;
         let bound = Bound { transport, listeners: streams.layer_addresses() };
         Ok(Net {
             events: Events::with_capacity(256),
             poll,
             datagrams,
-            beacon,
+            mping,
             streams,
             faults: Faults::default(),
             bound,
@@ -177,12 +177,12 @@ impl Net {
         })
     }
 
-    /// Where the member can be reached.
+    /// Returns the addresses at which the member is reachable.
     pub(crate) fn bound(&self) -> &Bound {
         &self.bound
     }
 
-    /// What other threads use to end [`Net::wait`].
+    /// Returns a waker with which other threads interrupt [`Net::wait`].
     pub(crate) fn waker(&self) -> io::Result<std::task::Waker> {
         let waker = match &self.datagrams {
             Datagrams::Hub(port) => port.waker(),
@@ -198,11 +198,10 @@ impl Net {
         self.streams.next_deadline()
     }
 
-    /// Sleeps until something is ready, somebody wakes it, or `timeout` is over. With input or
-    /// output known to be possible it only looks.
+    /// Blocks until a socket is ready, the waker is called, or `timeout` elapses.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
         self.counters.system_calls += 1;
-        // EINTR and the like: an empty turn follows, and then the next wait.
+        // After EINTR or a similar error, the driver runs an empty turn and waits again.
         if self.poll.poll(&mut self.events, timeout).is_err() {
             self.counters.errors += 1;
             return;
@@ -215,9 +214,9 @@ impl Net {
                         udp.ready(ev.token() == UDP_MULTICAST, ev.is_readable(), ev.is_writable());
                     }
                 }
-                BEACON => {
-                    if let Some(beacon) = &mut self.beacon {
-                        beacon.ready();
+                MPING => {
+                    if let Some(mping) = &mut self.mping {
+                        mping.ready();
                     }
                 }
                 token => self.streams.ready(token, ev),
@@ -225,35 +224,35 @@ impl Net {
         }
     }
 
-    /// Whether [`Net::receive`] would probably find something.
+    /// Returns whether [`Net::receive`] is likely to yield events.
     pub(crate) fn has_input(&self) -> bool {
         let datagrams = match &self.datagrams {
             Datagrams::Udp(udp) => udp.has_input(),
             Datagrams::Hub(port) => port.has_input(),
             Datagrams::None => false,
         };
-        // A full buffer of events may have left others in the poll.
+        // If the event buffer is full, the poll may hold further events.
         datagrams
             || self.events.iter().count() == self.events.capacity()
-            || self.beacon.as_ref().is_some_and(MpingSocket::has_input)
+            || self.mping.as_ref().is_some_and(MpingSocket::has_input)
             || self.streams.has_input()
     }
 
-    /// Appends a bounded amount of what arrived. Tells whether more may be waiting.
+    /// Appends a bounded amount of input to `out`. Returns whether more may be available.
     pub(crate) fn receive(&mut self, out: &mut Vec<RawEvent>) -> bool {
         match &mut self.datagrams {
             Datagrams::Udp(udp) => udp.receive(&self.faults, &mut self.counters, out),
             Datagrams::Hub(port) => port.receive(&self.faults, &mut self.counters, out),
             Datagrams::None => {}
         }
-        if let Some(beacon) = &mut self.beacon {
-            beacon.receive(&mut self.counters, out);
+        if let Some(mping) = &mut self.mping {
+            mping.receive(&mut self.counters, out);
         }
         self.streams.receive(&self.faults, &mut self.counters, out);
         self.has_input()
     }
 
-    /// Carries out one operation. Datagrams are collected until [`Net::flush`].
+    /// Executes one operation. Datagrams are queued until [`Net::flush`].
     pub(crate) fn apply(&mut self, op: RawOp) {
         match op {
             RawOp::Datagram { to, bytes, segment_size } => {
@@ -271,7 +270,7 @@ impl Net {
     }
 
     fn send(&mut self, to: Cast, bytes: bytes::Bytes) {
-        match (to, &mut self.datagrams, &self.beacon) {
+        match (to, &mut self.datagrams, &self.mping) {
             (Cast::To(peer), _, _) if self.faults.blocks(peer) => {}
             (Cast::Discovery, _, Some(mping)) => mping.send(&bytes, &mut self.counters),
             (Cast::Discovery, _, None) | (_, Datagrams::None, _) => {
@@ -282,7 +281,7 @@ impl Net {
         }
     }
 
-    /// Sends what was collected, as far as the kernel takes it.
+    /// Sends as much queued output as the kernel accepts.
     pub(crate) fn flush(&mut self) {
         match &mut self.datagrams {
             Datagrams::Udp(udp) => udp.flush(self.poll.registry(), &mut self.counters),
@@ -292,7 +291,7 @@ impl Net {
         self.streams.flush(&mut self.counters);
     }
 
-    /// Whether everything that was queued has left.
+    /// Returns whether all queued output has been sent and all connections are closed.
     pub(crate) fn is_flushed(&self) -> bool {
         let datagrams = match &self.datagrams {
             Datagrams::Udp(udp) => udp.is_flushed(),
@@ -304,17 +303,17 @@ impl Net {
     /// Closes every socket.
     pub(crate) fn close(&mut self) {
         self.datagrams = Datagrams::None;
-        self.beacon = None;
+        self.mping = None;
         self.streams.clear();
     }
 
-    /// The fault switchboard: replaces the set of peers that cannot be reached.
+    /// Replaces the set of peers that fault injection blocks.
     pub(crate) fn set_faults(&mut self, faults: Faults) {
         self.streams.apply_faults(&faults);
         self.faults = faults;
     }
 
-    /// What happened so far.
+    /// Returns the cumulative counters.
     pub(crate) fn counters(&self) -> NetCounters {
         self.counters
     }
@@ -336,7 +335,7 @@ impl std::task::Wake for PollWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // This fails only if the poll is gone, and then no driver waits.
+        // This fails only if the poll was dropped, in which case no driver is waiting.
         let _ = self.0.wake();
     }
 }

@@ -1,10 +1,12 @@
-//! The sockets of MPING: requests of discovery are multicast to a group of their own, beside a
-//! transport over streams. They are few and small, and may be lost like any datagram.
+//! The sockets of MPING, which multicasts discovery requests to a separate group when the transport
+//! is TCP.
+//!
+//! Requests are small and infrequent, and may be lost like any datagram.
 
-use super::bind::Place;
+use super::bind::LocalIp;
 use super::mmsg::Slots;
 use super::udp::{bind_multicast, on_link, open_sender};
-use super::{BEACON, BindFailure, NetCounters, mmsg};
+use super::{BindFailure, MPING, NetCounters, mmsg};
 use crate::log::log;
 use bytes::Bytes;
 use mio::net::UdpSocket;
@@ -14,19 +16,19 @@ use rgroups_core::stack::net::without_scope;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-/// Requested receive buffer: as many requests as a large group makes when it starts.
+/// Requested receive buffer size in bytes, enough for the requests of a large group at startup.
 const RECV_BUF: usize = 500_000;
 
-/// What to bind, from the attributes of MPING.
+/// Socket parameters from the attributes of MPING.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MpingPlan {
-    /// On whose interface.
-    pub(crate) place: Place,
+    /// The local address that selects the interface.
+    pub(crate) local_ip: LocalIp,
     pub(crate) group: SocketAddr,
     pub(crate) ttl: u32,
 }
 
-/// A socket that sends, from a port of its own, and one that receives.
+/// A sending socket on an ephemeral port, and a receiving socket on the group's port.
 #[derive(Debug)]
 pub(crate) struct MpingSocket {
     sender: UdpSocket,
@@ -39,17 +41,17 @@ pub(crate) struct MpingSocket {
 
 impl MpingSocket {
     pub(crate) fn bind(plan: &MpingPlan, registry: &Registry) -> Result<MpingSocket, BindFailure> {
-        let (sender, local) = open_sender(plan.place, 0, plan.ttl)
-            .map_err(|e| BindFailure::new(format!("udp {} (MPING)", plan.place.at(0)), e))?;
-        let receiver = bind_multicast(plan.place, plan.group, RECV_BUF)?;
+        let (sender, local) = open_sender(plan.local_ip, 0, plan.ttl)
+            .map_err(|e| BindFailure::new(format!("udp {} (MPING)", plan.local_ip.at(0)), e))?;
+        let receiver = bind_multicast(plan.local_ip, plan.group, RECV_BUF)?;
         let mut receiver = UdpSocket::from_std(receiver.into());
         registry
-            .register(&mut receiver, BEACON, Interest::READABLE)
+            .register(&mut receiver, MPING, Interest::READABLE)
             .map_err(|e| BindFailure::new("poll", e))?;
         Ok(MpingSocket {
             sender: UdpSocket::from_std(sender.into()),
             local: without_scope(local),
-            group: on_link(plan.place, plan.group),
+            group: on_link(plan.local_ip, plan.group),
             receiver,
             readable: true,
             slots: Slots::new(),
@@ -64,7 +66,7 @@ impl MpingSocket {
         self.readable
     }
 
-    /// Sends a request, if the kernel has room for it: it is asked again if need be.
+    /// Sends a request, or drops it if the send buffer is full. Discovery retries as needed.
     pub(crate) fn send(&self, bytes: &Bytes, counters: &mut NetCounters) {
         match self.sender.send_to(bytes, self.group) {
             Ok(n) => {
@@ -72,13 +74,13 @@ impl MpingSocket {
                 counters.bytes_sent += n as u64;
             }
             Err(e) => {
-                log!(debug, _; "discovery request not sent (to {}): {e}", self.group);
+                log!(debug, _; "failed to send a discovery request to {}: {e}", self.group);
                 counters.datagrams_dropped += 1;
             }
         }
     }
 
-    /// Appends what one system call brought.
+    /// Appends the requests received in one system call to `out`.
     pub(crate) fn receive(&mut self, counters: &mut NetCounters, out: &mut Vec<RawEvent>) {
         if !self.readable {
             return;
@@ -87,7 +89,8 @@ impl MpingSocket {
         let received = mmsg::receive(&self.receiver, &mut self.slots, |from, bytes| {
             counters.datagrams_received += 1;
             counters.bytes_received += bytes.len() as u64;
-            // Our own requests come back so that other processes of this host see them.
+            // Multicast loopback is enabled for other processes on this host, so filter out this
+            // member's own requests.
             if without_scope(from) != local {
                 out.push(RawEvent::Discovery { bytes });
             }
@@ -97,7 +100,7 @@ impl MpingSocket {
             Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
             Err(e) if e.kind() == ErrorKind::Interrupted => {}
             Err(e) => {
-                log!(debug, _; "receive failed: {e}");
+                log!(debug, _; "failed to receive a discovery request: {e}");
                 counters.errors += 1;
             }
         }

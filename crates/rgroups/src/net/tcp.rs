@@ -1,9 +1,9 @@
-//! Listeners and stream connections of one member.
+//! The TCP listeners and connections of one member.
 //!
-//! Connections never wait for each other: each has a queue of its own, and reading takes turns.
-//! Accepting goes on whatever one call returned; out of descriptors, it pauses for a moment.
+//! No connection blocks another: each has its own write queue, and reads are round-robin. An accept
+//! error never stops a listener; when file descriptors run out, accepting pauses briefly.
 
-use super::bind::Place;
+use super::bind::LocalIp;
 use super::faults::Faults;
 use super::tcp_conn::{Conn, Phase, READ_CHUNK, Read};
 use super::{BindFailure, External, FIRST_STREAM, NetCounters};
@@ -23,37 +23,37 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 const BACKLOG: i32 = 128;
-/// Connections that may be open at once; more are closed as they come.
-const CONNECTIONS: usize = 4096;
-/// Bytes that may wait on one connection. The node stops long before; a connection that gets here
-/// anyway is broken off.
+/// Maximum number of open connections. Further incoming connections are closed immediately.
+const MAX_CONNECTIONS: usize = 4096;
+/// Maximum write queue of one connection, in bytes. The node applies backpressure well below this
+/// limit; a connection that exceeds it is aborted.
 const QUEUE_LIMIT: usize = 256_000_000;
-/// Accepted in one turn.
+/// Maximum connections accepted per listener and turn.
 const ACCEPTS_PER_TURN: usize = 32;
-/// How long accepting pauses when there are no descriptors.
+/// Pause after an accept error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a closed connection waits for the peer's end.
-const DRAIN: Duration = Duration::from_secs(1);
-/// How long a connection to a peer that faults cut off stays silent before it breaks.
-const MUTED: Duration = Duration::from_millis(500);
-/// Progress of fewer bytes than this can wait for the next turn.
-const PROGRESS: usize = 64 * 1024;
+/// Time that a closing connection waits for the peer's EOF.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time that a connection blocked by fault injection stays silent before it is reset.
+const MUTE_DURATION: Duration = Duration::from_millis(500);
+/// Write progress below this many bytes is reported in the next regular turn.
+const URGENT_PROGRESS: usize = 64 * 1024;
 
-/// What the transport listens on, from the attributes of TCP.
+/// Listener parameters from the attributes of TCP.
 #[derive(Clone, Debug)]
 pub(crate) struct ListenPlan {
-    pub(crate) place: Place,
+    pub(crate) local_ip: LocalIp,
     pub(crate) port: u16,
     pub(crate) port_range: u16,
-    /// Requested buffers of connections; 0: the system's choice.
+    /// Requested buffer size of each connection in bytes, or 0 for the system default.
     pub(crate) recv_buf: usize,
     pub(crate) send_buf: usize,
     pub(crate) nodelay: bool,
-    /// What is told to others instead of the bound address.
+    /// Overrides for the advertised address.
     pub(crate) external: External,
 }
 
-/// Options of a connection.
+/// Socket options of a connection.
 #[derive(Clone, Copy, Debug)]
 struct Options {
     recv_buf: usize,
@@ -62,7 +62,7 @@ struct Options {
 }
 
 impl Options {
-    /// The system may refuse an option; the connection works without.
+    /// Applies the options. Errors are ignored because the connection works without them.
     fn apply(self, socket: &SockRef<'_>) {
         let _ = socket.set_tcp_nodelay(self.nodelay);
         if self.recv_buf > 0 {
@@ -94,14 +94,14 @@ pub(crate) struct Streams {
     readable: BTreeSet<ConnId>,
     dirty: BTreeSet<ConnId>,
     events: VecDeque<RawEvent>,
-    /// Some of `events` must not wait for the next turn.
+    /// Whether `events` contains an event that requires an immediate turn.
     urgent: bool,
     accept_again: Option<Instant>,
     chunk: BytesMut,
     connect_timeout: Duration,
     options: Options,
-    /// Where our calls come from.
-    pub(crate) place: Option<Place>,
+    /// The source address of outgoing connections.
+    pub(crate) local_ip: Option<LocalIp>,
 }
 
 impl Streams {
@@ -121,11 +121,11 @@ impl Streams {
             chunk: BytesMut::new(),
             connect_timeout,
             options: Options { recv_buf: 0, send_buf: 0, nodelay: true },
-            place: None,
+            local_ip: None,
         })
     }
 
-    /// Listens for the transport, on the first free port of the range.
+    /// Binds the transport's listener to the first free port of the range.
     pub(crate) fn listen_transport(
         &mut self,
         plan: &ListenPlan,
@@ -133,27 +133,29 @@ impl Streams {
         let ListenPlan { recv_buf, send_buf, nodelay, .. } = *plan;
         self.options = Options { recv_buf, send_buf, nodelay };
         let last = if plan.port == 0 { 0 } else { plan.port.saturating_add(plan.port_range) };
-        let ports = (plan.port..=last).map(|p| plan.place.at(p));
-        let what = format!("tcp {}", plan.place.at(plan.port));
-        self.listen(Port::Transport, ports).map_err(|e| BindFailure::new(what, e))
+        let ports = (plan.port..=last).map(|p| plan.local_ip.at(p));
+        let description = format!("tcp {}", plan.local_ip.at(plan.port));
+        self.listen(Port::Transport, ports).map_err(|e| BindFailure::new(description, e))
     }
 
-    /// Binds the listeners of the layers relative to the transport's `port`: all of them, or none.
+    /// Binds the protocols' listeners at their offsets from the transport's `port`. On error, none
+    /// of them stays bound.
     pub(crate) fn listen_layers(
         &mut self,
-        place: Place,
+        local_ip: LocalIp,
         port: u16,
         layers: &[(ProtId, rgroups_core::stack::net::Listener)],
     ) -> Result<(), BindFailure> {
         let (listeners, next_token) = (self.listeners.len(), self.next_token);
         for (owner, plan) in layers {
             let first = port.saturating_add(plan.offset);
-            let candidates = (first..=first.saturating_add(plan.port_range)).map(|p| place.at(p));
+            let candidates =
+                (first..=first.saturating_add(plan.port_range)).map(|p| local_ip.at(p));
             if let Err(e) = self.listen(Port::Layer(*owner), candidates) {
                 self.listeners.truncate(listeners);
                 self.next_token = next_token;
                 let name = owner.name().unwrap_or("custom protocol");
-                return Err(BindFailure::new(format!("tcp {} ({name})", place.at(first)), e));
+                return Err(BindFailure::new(format!("tcp {} ({name})", local_ip.at(first)), e));
             }
         }
         Ok(())
@@ -164,20 +166,20 @@ impl Streams {
         port: Port,
         candidates: impl Iterator<Item = SocketAddr>,
     ) -> io::Result<SocketAddr> {
-        let mut why = io::Error::from(ErrorKind::AddrInUse);
+        let mut last_error = io::Error::from(ErrorKind::AddrInUse);
         for at in candidates {
             match open_listener(at) {
                 Ok((mut socket, at)) => {
                     let token = self.new_token();
                     self.registry.register(&mut socket, Token(token), Interest::READABLE)?;
-                    // Tokens of listeners are told apart by their place in the list.
+                    // A listener's token is `FIRST_STREAM` plus its index in this list.
                     self.listeners.push(Listener { socket, port, at, readable: true });
                     return Ok(at);
                 }
-                Err(e) => why = e,
+                Err(e) => last_error = e,
             }
         }
-        Err(why)
+        Err(last_error)
     }
 
     pub(crate) fn layer_addresses(&self) -> Vec<(ProtId, SocketAddr)> {
@@ -223,23 +225,24 @@ impl Streams {
             None => {}
             Some(Ok(())) => {
                 conn.phase = Phase::Open;
-                self.tell(RawEvent::Connected { conn: id });
+                self.emit(RawEvent::Connected { conn: id });
             }
-            // It was accepted and reset before we looked, as by a process that is dying: worth another try.
+            // The peer accepted and then reset the connection, as a terminating process does.
+            // Report it as connected and closed, because a retry may succeed.
             Some(Err(e)) if e.kind() == ErrorKind::ConnectionReset => {
                 self.remove(id);
-                self.tell(RawEvent::Connected { conn: id });
-                self.tell(RawEvent::Closed { conn: id, reset: true });
+                self.emit(RawEvent::Connected { conn: id });
+                self.emit(RawEvent::Closed { conn: id, reset: true });
             }
             Some(Err(e)) => {
                 let refused = e.kind() == ErrorKind::ConnectionRefused;
                 self.remove(id);
-                self.tell(RawEvent::ConnectFailed { conn: id, refused });
+                self.emit(RawEvent::ConnectFailed { conn: id, refused });
             }
         }
     }
 
-    fn tell(&mut self, ev: RawEvent) {
+    fn emit(&mut self, ev: RawEvent) {
         self.events.push_back(ev);
         self.urgent = true;
     }
@@ -272,14 +275,14 @@ impl Streams {
                     if !muted && !bytes.is_empty() {
                         out.push(RawEvent::Received { conn: id, bytes });
                     }
-                    // There may be more: the kernel says so only once.
+                    // Readiness is edge-triggered, so keep reading until the socket is drained.
                     self.readable.insert(id);
                 }
                 Read::Nothing => {}
                 end @ (Read::End | Read::Broken) => {
-                    let told = !matches!(conn.phase, Phase::Draining { .. });
+                    let notify = !matches!(conn.phase, Phase::Draining { .. });
                     self.remove(id);
-                    if told {
+                    if notify {
                         let reset = matches!(end, Read::Broken);
                         out.push(RawEvent::Closed { conn: id, reset });
                     }
@@ -309,7 +312,7 @@ impl Streams {
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
                     Err(e) if e.kind() == ErrorKind::ConnectionAborted => counters.errors += 1,
                     Err(e) => {
-                        log!(debug, _; "accept failed: {e}");
+                        log!(debug, _; "failed to accept a connection: {e}");
                         counters.errors += 1;
                         self.accept_again = Some(now + ACCEPT_PAUSE);
                         break;
@@ -329,7 +332,7 @@ impl Streams {
         let token = self.new_token();
         let ready = Interest::READABLE | Interest::WRITABLE;
         let registered = self.registry.register(&mut stream, Token(token), ready).is_ok();
-        if self.conns.len() >= CONNECTIONS || !registered {
+        if self.conns.len() >= MAX_CONNECTIONS || !registered {
             counters.errors += 1;
             return;
         }
@@ -339,7 +342,7 @@ impl Streams {
         self.by_token.insert(token, id);
         self.conns.insert(id, Conn::new(Some(stream), token, Phase::Open, port, None));
         self.readable.insert(id);
-        self.tell(RawEvent::Accepted { conn: id, port, from });
+        self.emit(RawEvent::Accepted { conn: id, port, from });
     }
 
     fn expire(&mut self) {
@@ -353,24 +356,25 @@ impl Streams {
         for id in due {
             let Some(conn) = self.remove(id) else { continue };
             match conn.phase {
-                Phase::Connecting { .. } | Phase::Swallowed { .. } => {
-                    self.tell(RawEvent::ConnectFailed { conn: id, refused: false });
+                Phase::Connecting { .. } | Phase::Blackholed { .. } => {
+                    self.emit(RawEvent::ConnectFailed { conn: id, refused: false });
                 }
-                Phase::Muted { .. } => self.tell(RawEvent::Closed { conn: id, reset: true }),
+                Phase::Muted { .. } => self.emit(RawEvent::Closed { conn: id, reset: true }),
                 Phase::Draining { .. } | Phase::Open => {}
             }
         }
     }
 
-    /// Calls a peer; the answer comes as an event.
-    pub(crate) fn connect(&mut self, id: ConnId, port: Port, to: SocketAddr, swallow: bool) {
+    /// Starts connecting to a peer and reports the result as an event. With `blackhole`, no socket
+    /// is opened and the attempt times out.
+    pub(crate) fn connect(&mut self, id: ConnId, port: Port, to: SocketAddr, blackhole: bool) {
         let until = Instant::now() + self.connect_timeout;
-        if swallow {
-            let conn = Conn::new(None, 0, Phase::Swallowed { until }, port, Some(to));
+        if blackhole {
+            let conn = Conn::new(None, 0, Phase::Blackholed { until }, port, Some(to));
             self.conns.insert(id, conn);
             return;
         }
-        match open_connection(to, self.place, self.options) {
+        match open_connection(to, self.local_ip, self.options) {
             Ok(mut stream) => {
                 let token = self.new_token();
                 let ready = Interest::READABLE | Interest::WRITABLE;
@@ -386,9 +390,9 @@ impl Streams {
     }
 
     fn connect_failed(&mut self, conn: ConnId, to: SocketAddr, e: &io::Error) {
-        log!(debug, _; "connect failed (to {}): {e}", to);
+        log!(debug, _; "failed to connect to {to}: {e}");
         let refused = e.kind() == ErrorKind::ConnectionRefused;
-        self.tell(RawEvent::ConnectFailed { conn, refused });
+        self.emit(RawEvent::ConnectFailed { conn, refused });
     }
 
     pub(crate) fn write(&mut self, id: ConnId, bytes: Bytes, counters: &mut NetCounters) {
@@ -397,7 +401,7 @@ impl Streams {
         if conn.queued() > QUEUE_LIMIT {
             counters.errors += 1;
             self.remove(id);
-            self.tell(RawEvent::Closed { conn: id, reset: true });
+            self.emit(RawEvent::Closed { conn: id, reset: true });
         } else {
             self.dirty.insert(id);
         }
@@ -405,7 +409,7 @@ impl Streams {
 
     pub(crate) fn close(&mut self, id: ConnId, how: Closing) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
-        let until = Instant::now() + DRAIN;
+        let until = Instant::now() + DRAIN_TIMEOUT;
         match (conn.phase, how) {
             (Phase::Open, Closing::Orderly) => {
                 conn.phase = Phase::Draining { until, ended: false };
@@ -417,13 +421,14 @@ impl Streams {
             }
             (Phase::Draining { .. }, Closing::Orderly | Closing::AfterPeer) => {}
             (Phase::Open | Phase::Draining { .. }, Closing::Abort)
-            | (Phase::Connecting { .. } | Phase::Swallowed { .. } | Phase::Muted { .. }, _) => {
+            | (Phase::Connecting { .. } | Phase::Blackholed { .. } | Phase::Muted { .. }, _) => {
                 self.remove(id);
             }
         }
     }
 
-    /// The node is done: everything is written out and closed, and nobody is let in.
+    /// Closes the listeners, and flushes and closes every connection. Called when the node has
+    /// finished.
     pub(crate) fn finish(&mut self) {
         for mut l in self.listeners.drain(..) {
             let _ = self.registry.deregister(&mut l.socket);
@@ -441,28 +446,28 @@ impl Streams {
                 Ok(n) => {
                     counters.bytes_sent += n as u64;
                     if conn.may_write() {
-                        // The kernel was short of memory, which no event ends: a later turn tries
-                        // again.
+                        // The kernel was out of memory (ENOBUFS). No event signals recovery, so
+                        // retry in a later turn.
                         self.dirty.insert(id);
                     }
-                    let told = !matches!(conn.phase, Phase::Draining { .. });
-                    if told && n > 0 {
+                    let notify = !matches!(conn.phase, Phase::Draining { .. });
+                    if notify && n > 0 {
                         self.events.push_back(RawEvent::Written { conn: id, bytes: n });
-                        self.urgent |= n >= PROGRESS;
+                        self.urgent |= n >= URGENT_PROGRESS;
                     }
                 }
                 Err(_) => {
-                    let told = !matches!(conn.phase, Phase::Draining { .. });
+                    let notify = !matches!(conn.phase, Phase::Draining { .. });
                     self.remove(id);
-                    if told {
-                        self.tell(RawEvent::Closed { conn: id, reset: true });
+                    if notify {
+                        self.emit(RawEvent::Closed { conn: id, reset: true });
                     }
                 }
             }
         }
     }
 
-    /// Whether every connection is written out and closed by both ends.
+    /// Returns whether every connection has been flushed and closed by both ends.
     pub(crate) fn is_flushed(&self) -> bool {
         self.conns.is_empty()
     }
@@ -478,32 +483,32 @@ impl Streams {
         self.urgent = false;
     }
 
-    /// Connections to peers that are cut off fall silent; silent ones to others break, as their
-    /// streams have gaps.
+    /// Mutes connections to blocked peers. Muted connections to peers that are no longer blocked
+    /// are reset, because their streams have gaps.
     pub(crate) fn apply_faults(&mut self, faults: &Faults) {
         let now = Instant::now();
         let mut broken = Vec::new();
         for (id, conn) in &mut self.conns {
-            let cut = conn.peer.is_some_and(|p| faults.blocks_stream(p));
+            let blocked = conn.peer.is_some_and(|p| faults.blocks_stream(p));
             match conn.phase {
-                Phase::Open | Phase::Draining { .. } if cut => {
-                    conn.phase = Phase::Muted { until: now + MUTED };
+                Phase::Open | Phase::Draining { .. } if blocked => {
+                    conn.phase = Phase::Muted { until: now + MUTE_DURATION };
                 }
-                Phase::Connecting { until } if cut => {
+                Phase::Connecting { until } if blocked => {
                     conn.stream = None;
-                    conn.phase = Phase::Swallowed { until };
+                    conn.phase = Phase::Blackholed { until };
                 }
-                Phase::Muted { .. } if !cut => broken.push(*id),
+                Phase::Muted { .. } if !blocked => broken.push(*id),
                 Phase::Open
                 | Phase::Draining { .. }
                 | Phase::Connecting { .. }
-                | Phase::Swallowed { .. }
+                | Phase::Blackholed { .. }
                 | Phase::Muted { .. } => {}
             }
         }
         for id in broken {
             self.remove(id);
-            self.tell(RawEvent::Closed { conn: id, reset: true });
+            self.emit(RawEvent::Closed { conn: id, reset: true });
         }
     }
 
@@ -531,14 +536,18 @@ fn open_listener(at: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     Ok((TcpListener::from_std(s.into()), at))
 }
 
-fn open_connection(to: SocketAddr, from: Option<Place>, options: Options) -> io::Result<TcpStream> {
-    let to = from.map_or(to, |place| place.reach(to));
+fn open_connection(
+    to: SocketAddr,
+    from: Option<LocalIp>,
+    options: Options,
+) -> io::Result<TcpStream> {
+    let to = from.map_or(to, |local_ip| local_ip.reach(to));
     let s = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     s.set_nonblocking(true)?;
     options.apply(&SockRef::from(&s));
     let from = from.filter(|p| p.ip.is_ipv4() == to.is_ipv4() && !p.ip.is_unspecified());
-    if let Some(place) = from {
-        s.bind(&place.at(0).into())?;
+    if let Some(local_ip) = from {
+        s.bind(&local_ip.at(0).into())?;
     }
     match s.connect(&to.into()) {
         Ok(()) => {}

@@ -1,4 +1,4 @@
-//! One stream connection: its phase, its queue of bytes to write, its reads.
+//! One TCP connection: its phase, write queue and reads.
 
 use super::mmsg;
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,45 +12,47 @@ use std::time::Instant;
 
 /// Slices per `writev`.
 const SLICES: usize = 64;
-/// Bytes read from one connection in one turn.
+/// Maximum bytes read from one connection per turn.
 pub(crate) const READ_CHUNK: usize = 256 * 1024;
-/// A read below this is copied out of the chunk, which would otherwise stay pinned by it.
+/// Reads smaller than this many bytes are copied, so that they do not pin the whole chunk.
 const COPY_BELOW: usize = 4096;
 
-/// What a connection is doing.
+/// The lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Phase {
-    /// We called, and wait for the answer until then.
+    /// An outgoing connection attempt, which times out at `until`.
     Connecting { until: Instant },
-    /// A fault: the call leads nowhere, and fails then.
-    Swallowed { until: Instant },
+    /// Fault injection: a connection attempt that is never answered and fails at `until`.
+    Blackholed { until: Instant },
     /// Both directions are open.
     Open,
-    /// A fault: what is written and read vanishes until then, when the connection breaks.
+    /// Fault injection: all data is discarded, and the connection is reset at `until`.
     Muted { until: Instant },
-    /// The node is done with it: the queue is written out, then the end of the stream unless it
-    /// has `ended` or is to end after the peer's, then we wait for the peer's end until then.
-    /// Closing at once could destroy what is in flight.
+    /// The node has closed the connection. Closing the socket immediately could lose data in
+    /// flight, so the queue is flushed, EOF is sent, and the peer's EOF is awaited until `until`.
+    ///
+    /// `ended` is set once EOF was sent, or from the start if the peer is to close first.
     Draining { until: Instant, ended: bool },
 }
 
-/// A connection.
+/// A TCP connection.
 #[derive(Debug)]
 pub(crate) struct Conn {
     pub(crate) stream: Option<TcpStream>,
     pub(crate) token: usize,
     pub(crate) phase: Phase,
-    /// Which of our sockets it belongs to.
-    #[allow(dead_code, reason = "shown by Debug, which is how connections are diagnosed")]
+    /// The transport or protocol that owns the connection.
+    #[allow(dead_code, reason = "read only through Debug, for diagnostics")]
     pub(crate) port: Port,
-    /// Where we called; `None`: the peer called us, from a port that says nothing.
+    /// The address dialled. `None` for an accepted connection, whose source port does not identify
+    /// the peer.
     pub(crate) peer: Option<SocketAddr>,
     queue: VecDeque<Bytes>,
     queued: usize,
     writable: bool,
 }
 
-/// What a read brought.
+/// The result of a read.
 pub(crate) enum Read {
     Bytes(Bytes),
     Nothing,
@@ -73,7 +75,7 @@ impl Conn {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.phase {
             Phase::Connecting { until }
-            | Phase::Swallowed { until }
+            | Phase::Blackholed { until }
             | Phase::Muted { until }
             | Phase::Draining { until, .. } => Some(until),
             Phase::Open => None,
@@ -91,29 +93,29 @@ impl Conn {
         }
     }
 
-    /// Nothing of what waits is written any more.
+    /// Discards all queued output.
     pub(crate) fn drop_queue(&mut self) {
         self.queue.clear();
         self.queued = 0;
     }
 
-    /// Whether the kernel takes bytes, as far as we know.
+    /// Records that the socket has become writable.
     pub(crate) fn set_writable(&mut self) {
         self.writable = true;
     }
 
-    /// Whether something is left to write although no event is awaited.
+    /// Returns whether output is queued that no writable event will trigger.
     pub(crate) fn may_write(&self) -> bool {
         let open = matches!(self.phase, Phase::Open | Phase::Draining { .. });
         open && self.writable && !self.queue.is_empty()
     }
 
-    /// Writes what the kernel takes. `Ok` tells how much.
+    /// Writes as much as the kernel accepts, and returns the number of bytes written.
     pub(crate) fn flush(&mut self, system_calls: &mut u64) -> io::Result<usize> {
         let Some(stream) = self.stream.as_mut() else { return Ok(0) };
         match self.phase {
             Phase::Open | Phase::Draining { .. } => {}
-            Phase::Connecting { .. } | Phase::Swallowed { .. } => return Ok(0),
+            Phase::Connecting { .. } | Phase::Blackholed { .. } => return Ok(0),
             Phase::Muted { .. } => {
                 self.drop_queue();
                 return Ok(0);
@@ -136,7 +138,7 @@ impl Conn {
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.writable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                // The kernel is short of memory: as if it had no room; see `may_write`.
+                // The kernel is out of memory. Treat it as a full buffer; see `may_write`.
                 Err(e) if e.raw_os_error() == Some(ENOBUFS) => return Ok(written),
                 Err(e) => return Err(e),
             }
@@ -145,7 +147,7 @@ impl Conn {
             && !*ended
         {
             *ended = true;
-            // If the peer is gone there is nobody to tell.
+            // An error means that the peer is already gone.
             let _ = stream.shutdown(Shutdown::Write);
         }
         Ok(written)
@@ -174,7 +176,7 @@ impl Conn {
         }
     }
 
-    /// The answer to our call: `None` while there is none.
+    /// Returns the result of the connection attempt, or `None` while it is in progress.
     pub(crate) fn connect_result(&self) -> Option<io::Result<()>> {
         let stream = self.stream.as_ref()?;
         match stream.take_error() {
@@ -182,7 +184,7 @@ impl Conn {
             Ok(None) => {}
         }
         match (stream.peer_addr(), stream.local_addr()) {
-            // A call to a port from which nobody listens can meet itself.
+            // Connecting to a local port without a listener can result in a TCP self-connection.
             (Ok(peer), Ok(local)) if peer == local => {
                 Some(Err(ErrorKind::ConnectionRefused.into()))
             }

@@ -6,12 +6,12 @@ use rgroups_core::node::{Closing, Port};
 use rgroups_core::stack::net::ConnId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-const LOOPBACK: Place = Place { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
+const LOOPBACK: LocalIp = LocalIp { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
 const MONITOR: Listener = Listener { offset: 100, port_range: 3 };
 
 fn udp(group: Option<SocketAddr>) -> Net {
     let plan = UdpPlan {
-        place: LOOPBACK,
+        local_ip: LOOPBACK,
         port: 0,
         port_range: 0,
         group,
@@ -26,7 +26,7 @@ fn udp(group: Option<SocketAddr>) -> Net {
 
 fn tcp() -> Net {
     let plan = ListenPlan {
-        place: LOOPBACK,
+        local_ip: LOOPBACK,
         port: 0,
         port_range: 0,
         recv_buf: 0,
@@ -38,14 +38,14 @@ fn tcp() -> Net {
 }
 
 fn hub(name: &str) -> Net {
-    Net::bind(&plan(TransportPlan::Hub(name.into()), None)).expect("a place")
+    Net::bind(&plan(TransportPlan::Hub(name.into()), None)).expect("a hub port")
 }
 
 fn plan(endpoint: TransportPlan, monitor: Option<Listener>) -> NetPlan {
     NetPlan {
         endpoint,
         listeners: monitor.map(|m| (ProtId::FD_SOCK2, m)).into_iter().collect(),
-        beacon: None,
+        mping: None,
         connect_timeout: Duration::from_millis(300),
     }
 }
@@ -54,17 +54,17 @@ fn bind(endpoint: TransportPlan) -> Net {
     Net::bind(&plan(endpoint, Some(MONITOR))).expect("loopback can be bound")
 }
 
-/// Runs both until `done` or two seconds are over.
+/// Runs both networks until `done` returns true, for at most two seconds.
 fn run(a: &mut Net, b: &mut Net, mut done: impl FnMut(&[RawEvent], &[RawEvent]) -> bool) -> bool {
-    let (mut of_a, mut of_b) = (Vec::new(), Vec::new());
+    let (mut events_a, mut events_b) = (Vec::new(), Vec::new());
     let end = Instant::now() + Duration::from_secs(2);
     while Instant::now() < end {
-        for (net, out) in [(&mut *a, &mut of_a), (&mut *b, &mut of_b)] {
+        for (net, out) in [(&mut *a, &mut events_a), (&mut *b, &mut events_b)] {
             net.wait(Some(Duration::from_millis(1)));
             net.receive(out);
             net.flush();
         }
-        if done(&of_a, &of_b) {
+        if done(&events_a, &events_b) {
             return true;
         }
     }
@@ -84,19 +84,19 @@ fn data(events: &[RawEvent]) -> Vec<Bytes> {
 }
 
 #[test]
-fn datagrams_of_all_sizes_arrive_whole_and_in_batches() {
+fn datagrams_of_all_sizes_arrive_intact() {
     let (mut a, mut b) = (udp(None), udp(None));
     let sizes: Vec<usize> = (0..100).map(|i| 1 + i * 599).collect();
     let mut got = Vec::new();
-    // Few at a time, so that the receive buffer of any system holds them.
+    // Send small batches that fit in the receive buffer of any system.
     for some in sizes.chunks(10) {
         for s in some {
             a.apply(datagram(Cast::To(b.bound().transport), vec![*s as u8; *s]));
         }
         a.flush();
         let mut batch = Vec::new();
-        assert!(run(&mut a, &mut b, |_, of_b| {
-            batch = data(of_b);
+        assert!(run(&mut a, &mut b, |_, events_b| {
+            batch = data(events_b);
             batch.len() == some.len()
         }));
         got.extend(batch);
@@ -105,23 +105,23 @@ fn datagrams_of_all_sizes_arrive_whole_and_in_batches() {
 }
 
 #[test]
-fn a_multicast_reaches_others_of_the_group_and_does_not_come_back() {
+fn multicast_reaches_peers_but_not_sender() {
     let group = SocketAddr::from(([239, 8, 8, 8], 45_901));
     let (mut a, mut b) = (udp(Some(group)), udp(Some(group)));
     a.apply(datagram(Cast::Group, "to all"));
     a.flush();
     let mut own = 0;
-    assert!(run(&mut a, &mut b, |of_a, of_b| {
-        own = of_a.len();
-        data(of_b) == ["to all"]
+    assert!(run(&mut a, &mut b, |events_a, events_b| {
+        own = events_a.len();
+        data(events_b) == ["to all"]
     }));
     assert_eq!(own, 0);
 }
 
 #[test]
-fn a_datagram_that_has_left_does_not_wake_its_sender() {
+fn sending_a_datagram_does_not_wake_sender() {
     let (mut a, b) = (udp(None), udp(None));
-    // What the socket says when it is new.
+    // Consume the initial readiness events of the new socket.
     a.wait(Some(Duration::ZERO));
     assert!(a.receive(&mut Vec::new()) || !a.has_input());
     while a.has_input() {
@@ -135,18 +135,18 @@ fn a_datagram_that_has_left_does_not_wake_its_sender() {
 }
 
 #[test]
-fn a_datagram_that_is_too_large_is_dropped_and_the_next_one_leaves() {
+fn oversized_datagram_does_not_block_queue() {
     let (mut a, mut b) = (udp(None), udp(None));
     let to = Cast::To(b.bound().transport);
     a.apply(datagram(to, vec![0; 70_000]));
     a.apply(datagram(to, "next"));
     a.flush();
-    assert!(run(&mut a, &mut b, |_, of_b| data(of_b) == ["next"]));
+    assert!(run(&mut a, &mut b, |_, events_b| data(events_b) == ["next"]));
     assert_eq!(a.counters().datagrams_dropped, 1);
 }
 
 #[test]
-fn a_dead_destination_does_not_stop_the_socket() {
+fn dead_destination_does_not_block_socket() {
     let (mut a, mut b) = (udp(None), udp(None));
     let gone = udp(None).bound().transport;
     for _ in 0..10 {
@@ -154,38 +154,39 @@ fn a_dead_destination_does_not_stop_the_socket() {
         a.apply(datagram(Cast::To(b.bound().transport), "somebody"));
         a.flush();
     }
-    assert!(run(&mut a, &mut b, |_, of_b| data(of_b).len() == 10));
+    assert!(run(&mut a, &mut b, |_, events_b| data(events_b).len() == 10));
 }
 
 #[test]
-fn fault_blocked_datagrams_vanish_both_ways() {
+fn faults_drop_datagrams_in_both_directions() {
     let (mut a, mut b) = (udp(None), udp(None));
     let (at_a, at_b) = (a.bound().transport, b.bound().transport);
     a.set_faults(Faults::new([at_b]));
     a.apply(datagram(Cast::To(at_b), "x"));
     b.apply(datagram(Cast::To(at_a), "y"));
     b.flush();
-    assert!(!run(&mut a, &mut b, |of_a, of_b| !data(of_a).is_empty() || !data(of_b).is_empty()));
+    assert!(!run(&mut a, &mut b, |events_a, events_b| !data(events_a).is_empty()
+        || !data(events_b).is_empty()));
     a.set_faults(Faults::default());
     a.apply(datagram(Cast::To(at_b), "z"));
-    assert!(run(&mut a, &mut b, |_, of_b| data(of_b) == ["z"]));
+    assert!(run(&mut a, &mut b, |_, events_b| data(events_b) == ["z"]));
 }
 
 #[test]
-fn the_hub_delivers_to_the_group_and_to_one() {
+fn hub_delivers_multicasts_and_unicasts() {
     let (mut a, mut b) = (hub("deliver"), hub("deliver"));
-    let _stranger = hub("another");
+    let _other_hub = hub("another");
     a.apply(datagram(Cast::Group, "all"));
     a.apply(datagram(Cast::To(b.bound().transport), "one"));
     a.apply(datagram(Cast::To(a.bound().transport), "self"));
     a.flush();
-    assert!(run(&mut a, &mut b, |of_a, of_b| {
-        data(of_a) == ["self"] && data(of_b) == ["all", "one"]
+    assert!(run(&mut a, &mut b, |events_a, events_b| {
+        data(events_a) == ["self"] && data(events_b) == ["all", "one"]
     }));
 }
 
 #[test]
-fn a_stream_carries_more_than_the_kernel_buffers() {
+fn stream_write_may_exceed_kernel_buffers() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().transport;
@@ -198,14 +199,14 @@ fn a_stream_carries_more_than_the_kernel_buffers() {
     let mut got = Vec::new();
     let mut seen = 0;
     let mut written = 0;
-    assert!(run(&mut a, &mut b, |of_a, of_b| {
-        for e in &of_b[seen..] {
+    assert!(run(&mut a, &mut b, |events_a, events_b| {
+        for e in &events_b[seen..] {
             if let RawEvent::Received { bytes, .. } = e {
                 got.extend_from_slice(bytes);
             }
         }
-        seen = of_b.len();
-        written = of_a
+        seen = events_b.len();
+        written = events_a
             .iter()
             .map(|e| if let RawEvent::Written { bytes, .. } = e { *bytes } else { 0 })
             .sum();
@@ -216,97 +217,100 @@ fn a_stream_carries_more_than_the_kernel_buffers() {
 }
 
 #[test]
-fn an_orderly_close_writes_the_queue_first() {
+fn orderly_close_flushes_write_queue() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().listeners[0].1;
     a.apply(RawOp::Connect { conn, port: Port::MONITOR, to });
-    assert!(run(&mut a, &mut b, |of_a, _| of_a.contains(&RawEvent::Connected { conn })));
+    assert!(run(&mut a, &mut b, |events_a, _| events_a.contains(&RawEvent::Connected { conn })));
     a.apply(RawOp::Write { conn, bytes: Bytes::from(vec![1; 3_000_000]) });
     a.apply(RawOp::Close { conn, how: Closing::Orderly });
     let mut bytes = 0;
-    assert!(run(&mut a, &mut b, |_, of_b| {
+    assert!(run(&mut a, &mut b, |_, events_b| {
         let len =
             |e: &RawEvent| if let RawEvent::Received { bytes, .. } = e { bytes.len() } else { 0 };
-        bytes = of_b.iter().map(len).sum();
-        of_b.iter().any(|e| matches!(e, RawEvent::Closed { reset: false, .. }))
+        bytes = events_b.iter().map(len).sum();
+        events_b.iter().any(|e| matches!(e, RawEvent::Closed { reset: false, .. }))
     }));
     assert_eq!(bytes, 3_000_000);
     assert!(run(&mut a, &mut b, |_, _| true) && a.is_flushed());
 }
 
 #[test]
-fn a_connection_that_the_peer_has_announced_to_close_ends_after_the_peer() {
+fn close_after_peer_waits_for_peer_eof() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().listeners[0].1;
     a.apply(RawOp::Connect { conn, port: Port::MONITOR, to });
     a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"the end comes") });
-    let mut theirs = None;
-    assert!(run(&mut a, &mut b, |of_a, of_b| {
-        theirs = of_b.iter().find_map(|e| match e {
+    let mut accepted = None;
+    assert!(run(&mut a, &mut b, |events_a, events_b| {
+        accepted = events_b.iter().find_map(|e| match e {
             RawEvent::Received { conn, .. } => Some(*conn),
             _ => None,
         });
-        theirs.is_some() && of_a.contains(&RawEvent::Connected { conn })
+        accepted.is_some() && events_a.contains(&RawEvent::Connected { conn })
     }));
-    b.apply(RawOp::Close { conn: theirs.expect("accepted"), how: Closing::AfterPeer });
+    b.apply(RawOp::Close { conn: accepted.expect("accepted"), how: Closing::AfterPeer });
     a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"one more word") });
-    let ended = |of_a: &[RawEvent]| of_a.iter().any(|e| matches!(e, RawEvent::Closed { .. }));
+    let ended =
+        |events_a: &[RawEvent]| events_a.iter().any(|e| matches!(e, RawEvent::Closed { .. }));
     let began = Instant::now();
-    assert!(run(&mut a, &mut b, |of_a, _| {
-        assert!(!ended(of_a), "its end does not come before ours");
+    assert!(run(&mut a, &mut b, |events_a, _| {
+        assert!(!ended(events_a), "the peer must not close first");
         began.elapsed() > Duration::from_millis(200)
     }));
     a.apply(RawOp::Close { conn, how: Closing::Orderly });
     let began = Instant::now();
     while !(a.is_flushed() && b.is_flushed()) {
-        assert!(began.elapsed() < Duration::from_millis(500), "the end is not waited for");
+        assert!(began.elapsed() < Duration::from_millis(500), "closing must not time out");
         run(&mut a, &mut b, |_, _| true);
     }
 }
 
 #[test]
-fn a_port_where_nobody_listens_refuses() {
+fn connect_without_listener_is_refused() {
     let (mut a, mut b) = (tcp(), tcp());
     let to = tcp().bound().transport;
     a.apply(RawOp::Connect { conn: ConnId(1), port: Port::Transport, to });
     let refused = RawEvent::ConnectFailed { conn: ConnId(1), refused: true };
-    assert!(run(&mut a, &mut b, |of_a, _| of_a.contains(&refused)));
+    assert!(run(&mut a, &mut b, |events_a, _| events_a.contains(&refused)));
 }
 
 #[test]
-fn a_call_to_a_blocked_peer_fails_without_being_refused() {
+fn connect_to_blocked_peer_times_out() {
     let (mut a, mut b) = (tcp(), tcp());
     a.set_faults(Faults::new([b.bound().transport]));
     let to = b.bound().listeners[0].1;
     a.apply(RawOp::Connect { conn: ConnId(1), port: Port::MONITOR, to });
     let failed = RawEvent::ConnectFailed { conn: ConnId(1), refused: false };
-    assert!(run(&mut a, &mut b, |of_a, of_b| of_b.is_empty() && of_a.contains(&failed)));
+    assert!(
+        run(&mut a, &mut b, |events_a, events_b| events_b.is_empty() && events_a.contains(&failed))
+    );
 }
 
 #[test]
-fn a_connection_to_a_blocked_peer_falls_silent_and_breaks() {
+fn connection_to_blocked_peer_is_muted_then_reset() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(1);
     let to = b.bound().transport;
     a.apply(RawOp::Connect { conn, port: Port::Transport, to });
-    assert!(run(&mut a, &mut b, |of_a, of_b| !of_a.is_empty() && !of_b.is_empty()));
+    assert!(run(&mut a, &mut b, |events_a, events_b| !events_a.is_empty() && !events_b.is_empty()));
     a.set_faults(Faults::new([to]));
     a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"lost") });
-    assert!(run(&mut a, &mut b, |of_a, of_b| {
-        assert!(!of_b.iter().any(|e| matches!(e, RawEvent::Received { .. })));
-        of_a.contains(&RawEvent::Closed { conn, reset: true })
+    assert!(run(&mut a, &mut b, |events_a, events_b| {
+        assert!(!events_b.iter().any(|e| matches!(e, RawEvent::Received { .. })));
+        events_a.contains(&RawEvent::Closed { conn, reset: true })
     }));
 }
 
 #[test]
-fn a_taken_port_leads_to_the_next_of_the_range() {
+fn bind_skips_ports_in_use() {
     let first = tcp();
     let port = first.bound().transport.port();
     let at = |port_range| {
         let listen = ListenPlan {
-            place: LOOPBACK,
+            local_ip: LOOPBACK,
             port,
             port_range,
             recv_buf: 0,
@@ -317,18 +321,18 @@ fn a_taken_port_leads_to_the_next_of_the_range() {
         Net::bind(&plan(TransportPlan::Tcp(listen), None))
     };
     let e = at(0).expect_err("the port is taken");
-    assert!(e.what.contains(&port.to_string()));
-    let second = at(10).expect("one of eleven");
+    assert!(e.socket.contains(&port.to_string()));
+    let second = at(10).expect("a free port in the range");
     assert!(second.bound().transport.port() > port);
 }
 
 #[test]
-fn a_closed_network_has_no_socket_left() {
+fn closing_the_network_releases_its_port() {
     let mut a = tcp();
     let at = a.bound().transport;
     a.close();
     let listen = ListenPlan {
-        place: LOOPBACK,
+        local_ip: LOOPBACK,
         port: at.port(),
         port_range: 0,
         recv_buf: 0,

@@ -1,11 +1,11 @@
-//! Datagram sockets of one member: a unicast socket that sends everything, and a multicast socket
-//! that only receives.
+//! The UDP sockets of one member: a unicast socket that does all sending, and a receive-only
+//! multicast socket.
 //!
-//! What the kernel has no room for waits in a queue with a limit, beyond which the datagram is
-//! dropped and counted: datagrams may be lost, the protocols above repair that. No error ends
+//! When the kernel's send buffer is full, datagrams wait in a bounded queue. Datagrams that exceed
+//! the bound are dropped and counted; the reliability protocols retransmit them. No error stops
 //! reading or writing.
 
-use super::bind::Place;
+use super::bind::LocalIp;
 use super::faults::Faults;
 use super::mmsg::{BATCH, Received, Slots};
 use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg};
@@ -20,20 +20,20 @@ use std::io;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// System calls per socket and turn: what bounds the input of a turn.
+/// Maximum receive calls per socket and turn, which bounds the input of a turn.
 const RECEIVES_PER_TURN: usize = 4;
-/// Bytes that may wait for the kernel.
+/// Maximum size of the send queue, in bytes.
 const QUEUE_LIMIT: usize = 16_000_000;
-/// How many ephemeral ports are tried until FD_SOCK2's port beside it is free too.
+/// Number of ephemeral ports to try in search of one whose FD_SOCK2 port is also free.
 const EPHEMERAL_TRIES: u32 = 32;
-/// FD_SOCK2 and the like need ports above the transport's.
+/// Highest usable transport port. FD_SOCK2 and similar protocols need ports above it.
 const HIGHEST_PORT: u16 = u16::MAX - 200;
 
-/// What to bind, from the attributes of UDP.
+/// Socket parameters from the attributes of UDP.
 #[derive(Clone, Debug)]
 pub(crate) struct UdpPlan {
-    pub(crate) place: Place,
-    /// 0: any.
+    pub(crate) local_ip: LocalIp,
+    /// The first port to try, or 0 for an ephemeral port.
     pub(crate) port: u16,
     pub(crate) port_range: u16,
     /// The multicast address, if multicast is used.
@@ -42,16 +42,16 @@ pub(crate) struct UdpPlan {
     pub(crate) ucast_recv_buf: usize,
     pub(crate) ucast_send_buf: usize,
     pub(crate) mcast_recv_buf: usize,
-    /// What is told to others instead of the bound address.
+    /// Overrides for the advertised address.
     pub(crate) external: External,
 }
 
-/// The two sockets.
+/// The unicast and multicast sockets.
 #[derive(Debug)]
 pub(crate) struct Udp {
-    unicast: Half,
-    multicast: Option<Half>,
-    place: Place,
+    unicast: SocketState,
+    multicast: Option<SocketState>,
+    local_ip: LocalIp,
     local: SocketAddr,
     group: Option<SocketAddr>,
     queue: Vec<(SocketAddr, Bytes)>,
@@ -60,30 +60,32 @@ pub(crate) struct Udp {
     slots: Slots,
 }
 
-/// Whether the kernel takes what is sent. Only while it does not, readiness to send is asked for: the
-/// event comes whenever a datagram has left, and would wake the member after each one that it sends.
+/// The state of the kernel's send buffer.
+///
+/// The socket is registered for write readiness only while the buffer is full. Otherwise the event
+/// would wake the member after every datagram it sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Output {
     Free,
-    /// The kernel's buffer is full; an event will say when it is not.
+    /// The buffer is full, and the socket waits for a writable event.
     Congested,
-    /// That event has come.
+    /// The writable event has arrived.
     Freed,
 }
 
 #[derive(Debug)]
-struct Half {
+struct SocketState {
     socket: UdpSocket,
     readable: bool,
-    /// Several datagrams may leave as one.
-    joins: bool,
-    /// What the kernel last said it has had no room for.
+    /// Whether generic segmentation offload (GSO) is used for sending.
+    gso: bool,
+    /// The kernel's last reported count of receive buffer drops.
     overflowed: u32,
 }
 
 impl Udp {
-    /// Binds both sockets. `accept` says whether the rest of the member can live beside this
-    /// address.
+    /// Binds both sockets. `accept` returns whether the member's other sockets can be bound
+    /// relative to a candidate address.
     pub(crate) fn bind(
         plan: &UdpPlan,
         registry: &Registry,
@@ -91,22 +93,22 @@ impl Udp {
     ) -> Result<(Udp, SocketAddr), BindFailure> {
         let (socket, local) = bind_unicast(plan, &mut accept)?;
         let buffer = plan.mcast_recv_buf;
-        let multicast = plan.group.map(|g| bind_multicast(plan.place, g, buffer)).transpose()?;
+        let multicast = plan.group.map(|g| bind_multicast(plan.local_ip, g, buffer)).transpose()?;
         let register = |socket: Socket, token| {
             let mut socket = UdpSocket::from_std(socket.into());
             registry
                 .register(&mut socket, token, Interest::READABLE)
                 .map_err(|e| BindFailure::new("poll", e))?;
-            Ok(Half { joins: mmsg::offload(&socket), socket, readable: true, overflowed: 0 })
+            Ok(SocketState { gso: mmsg::offload(&socket), socket, readable: true, overflowed: 0 })
         };
         let unicast = register(socket, UDP_UNICAST)?;
         let multicast = multicast.map(|s| register(s, UDP_MULTICAST)).transpose()?;
         let udp = Udp {
             unicast,
             multicast,
-            place: plan.place,
+            local_ip: plan.local_ip,
             local,
-            group: plan.group.map(|g| on_link(plan.place, g)),
+            group: plan.group.map(|g| on_link(plan.local_ip, g)),
             queue: Vec::new(),
             queued: 0,
             output: Output::Free,
@@ -119,9 +121,9 @@ impl Udp {
         if writable && !multicast && self.output == Output::Congested {
             self.output = Output::Freed;
         }
-        let half = if multicast { self.multicast.as_mut() } else { Some(&mut self.unicast) };
-        if let (true, Some(half)) = (readable, half) {
-            half.readable = true;
+        let state = if multicast { self.multicast.as_mut() } else { Some(&mut self.unicast) };
+        if let (true, Some(state)) = (readable, state) {
+            state.readable = true;
         }
     }
 
@@ -138,7 +140,8 @@ impl Udp {
         let Udp { unicast, multicast, local, slots, .. } = self;
         unicast.receive(slots, counters, |from| !faults.blocks(from), out);
         if let Some(m) = multicast {
-            // Our own multicasts come back so that other processes of this host see them.
+            // Multicast loopback is enabled for other processes on this host, so filter out this
+            // member's own datagrams.
             let local = without_scope(*local);
             let others = |from| without_scope(from) != local && !faults.blocks(from);
             m.receive(slots, counters, others, out);
@@ -147,7 +150,7 @@ impl Udp {
 
     pub(crate) fn queue(&mut self, to: Cast, bytes: Bytes, counters: &mut NetCounters) {
         let to = match to {
-            Cast::To(a) => Some(self.place.reach(a)),
+            Cast::To(a) => Some(self.local_ip.reach(a)),
             Cast::Group => self.group,
             Cast::Discovery => None,
         };
@@ -165,7 +168,7 @@ impl Udp {
         let mut retried = false;
         while done < self.queue.len() && self.output != Output::Congested {
             counters.system_calls += 1;
-            match mmsg::send(&self.unicast.socket, &self.queue[done..], self.unicast.joins) {
+            match mmsg::send(&self.unicast.socket, &self.queue[done..], self.unicast.gso) {
                 Ok(n) => {
                     let sent: usize = self.queue[done..done + n].iter().map(|(_, b)| b.len()).sum();
                     counters.datagrams_sent += n as u64;
@@ -178,15 +181,15 @@ impl Udp {
                     self.watch(registry, Interest::READABLE | Interest::WRITABLE, counters);
                 }
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                // The error of an earlier datagram is reported once, in place of this send.
+                // An earlier datagram caused this error. The kernel reports it once, so retry.
                 Err(e) if e.kind() == ErrorKind::ConnectionRefused && !retried => retried = true,
-                // The device cannot, or its packets are smaller than that.
-                Err(e) if self.unicast.joins && mmsg::joinable(&self.queue[done..]) > 1 => {
-                    log!(debug, _; "datagrams leave one by one from now on: {e}");
-                    self.unicast.joins = false;
+                // The device does not support GSO, or its MTU is below the segment size.
+                Err(e) if self.unicast.gso && mmsg::gso_batch_len(&self.queue[done..]) > 1 => {
+                    log!(debug, _; "segmented send failed, disabling UDP GSO: {e}");
+                    self.unicast.gso = false;
                 }
                 Err(e) => {
-                    log!(debug, _; "datagram not sent (to {}): {e}", self.queue[done].0);
+                    log!(debug, _; "failed to send a datagram to {}: {e}", self.queue[done].0);
                     counters.errors += 1;
                     counters.datagrams_dropped += 1;
                     done += 1;
@@ -202,9 +205,9 @@ impl Udp {
         self.queued = self.queue.iter().map(|(_, b)| b.len()).sum();
     }
 
-    fn watch(&mut self, registry: &Registry, what: Interest, counters: &mut NetCounters) {
-        if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, what).is_err() {
-            // The next flush simply tries again.
+    fn watch(&mut self, registry: &Registry, interest: Interest, counters: &mut NetCounters) {
+        if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, interest).is_err() {
+            // The next flush retries.
             self.output = Output::Free;
             counters.errors += 1;
         }
@@ -215,12 +218,12 @@ impl Udp {
     }
 }
 
-impl Half {
-    /// The kernel has had no room for so many datagrams by now.
+impl SocketState {
+    /// Records the kernel's new cumulative count of receive buffer drops.
     fn overrun(&mut self, overflowed: u32, counters: &mut NetCounters) {
         counters.datagrams_overflowed += u64::from(overflowed.wrapping_sub(self.overflowed));
         self.overflowed = overflowed;
-        // It counts its own overhead too: about 2,300 bytes for a datagram of 1,400.
+        // The buffer size includes kernel overhead: a 1,400-byte datagram takes about 2,300 bytes.
         let size = socket2::SockRef::from(&self.socket).recv_buffer_size();
         counters.overrun_buffer = size.map_or(u64::MAX, |n| n as u64 * 3 / 5);
     }
@@ -246,7 +249,7 @@ impl Half {
             });
             match received {
                 Ok(Received { slots, overflowed }) => {
-                    // Fewer than asked for: the kernel has no more, and tells us when it has.
+                    // A short batch means the socket is drained; the next datagram raises an event.
                     self.readable = slots == BATCH / 4;
                     if let Some(now) = overflowed.filter(|n| *n != self.overflowed) {
                         self.overrun(now, counters);
@@ -255,7 +258,7 @@ impl Half {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => {
-                    log!(debug, _; "receive failed: {e}");
+                    log!(debug, _; "failed to receive a datagram: {e}");
                     counters.errors += 1;
                 }
             }
@@ -267,36 +270,40 @@ fn bind_unicast(
     plan: &UdpPlan,
     accept: &mut impl FnMut(SocketAddr) -> bool,
 ) -> Result<(Socket, SocketAddr), BindFailure> {
-    let what = format!("udp {}", plan.place.at(plan.port));
+    let description = format!("udp {}", plan.local_ip.at(plan.port));
     let ports: Vec<u16> = match plan.port {
         0 => vec![0; EPHEMERAL_TRIES as usize],
         p => (p..=p.saturating_add(plan.port_range)).collect(),
     };
-    let mut why = io::Error::from(ErrorKind::AddrInUse);
+    let mut last_error = io::Error::from(ErrorKind::AddrInUse);
     for port in ports {
         match open_unicast(plan, port) {
             Ok((socket, at)) if at.port() <= HIGHEST_PORT && accept(at) => return Ok((socket, at)),
             Ok(_) => {}
-            Err(e) => why = e,
+            Err(e) => last_error = e,
         }
     }
-    Err(BindFailure::new(what, why))
+    Err(BindFailure::new(description, last_error))
 }
 
 fn open_unicast(plan: &UdpPlan, port: u16) -> io::Result<(Socket, SocketAddr)> {
-    let (s, at) = open_sender(plan.place, port, plan.ttl)?;
-    // The kernel gives what it may; `rgroups doctor` compares.
+    let (s, at) = open_sender(plan.local_ip, port, plan.ttl)?;
+    // The kernel may grant smaller buffers; `rgroups doctor` reports that.
     let _ = s.set_recv_buffer_size(plan.ucast_recv_buf);
     let _ = s.set_send_buffer_size(plan.ucast_send_buf);
     Ok((s, at))
 }
 
-/// A socket at this port whose multicasts leave by the interface of `place`.
-pub(super) fn open_sender(place: Place, port: u16, ttl: u32) -> io::Result<(Socket, SocketAddr)> {
-    let at = place.at(port);
+/// Opens a socket on `port` that sends multicasts through the interface of `local_ip`.
+pub(super) fn open_sender(
+    local_ip: LocalIp,
+    port: u16,
+    ttl: u32,
+) -> io::Result<(Socket, SocketAddr)> {
+    let at = local_ip.at(port);
     let s = Socket::new(Domain::for_address(at), Type::DGRAM, Some(Protocol::UDP))?;
     s.set_nonblocking(true)?;
-    match place.ip {
+    match local_ip.ip {
         IpAddr::V4(ip) => {
             s.set_multicast_if_v4(&ip)?;
             s.set_multicast_ttl_v4(ttl)?;
@@ -304,7 +311,7 @@ pub(super) fn open_sender(place: Place, port: u16, ttl: u32) -> io::Result<(Sock
         }
         IpAddr::V6(_) => {
             s.set_only_v6(true)?;
-            s.set_multicast_if_v6(place.interface())?;
+            s.set_multicast_if_v6(local_ip.interface())?;
             s.set_multicast_hops_v6(ttl)?;
             s.set_multicast_loop_v6(true)?;
         }
@@ -314,45 +321,47 @@ pub(super) fn open_sender(place: Place, port: u16, ttl: u32) -> io::Result<(Sock
     Ok((s, at))
 }
 
-/// A socket that receives what is sent to `group` on the interface of `place`.
+/// Opens a socket that receives multicasts to `group` on the interface of `local_ip`.
 pub(super) fn bind_multicast(
-    place: Place,
+    local_ip: LocalIp,
     group: SocketAddr,
     recv_buf: usize,
 ) -> Result<Socket, BindFailure> {
     let fail = |e| {
-        let what = format!("multicast {group} on the interface of {}", place.ip);
-        BindFailure::new(what, e)
+        let description = format!("multicast {group} on the interface of {}", local_ip.ip);
+        BindFailure::new(description, e)
     };
-    check_way_out(place, group).map_err(fail)?;
-    open_multicast(place, group, recv_buf).map_err(fail)
+    check_route(local_ip, group).map_err(fail)?;
+    open_multicast(local_ip, group, recv_buf).map_err(fail)
 }
 
-/// Where multicasts have no way out (loopback of IPv6, on most systems), a member would wait in vain
-/// for others: it is better told. Nothing is sent.
-fn check_way_out(place: Place, group: SocketAddr) -> io::Result<()> {
-    if place.ip.is_ipv4() != group.is_ipv4() {
-        let what = "bind_addr and mcast_addr are of different IP versions";
-        return Err(io::Error::new(ErrorKind::InvalidInput, what));
+/// Checks that `group` is routable, without sending anything.
+///
+/// Without a route (as on the IPv6 loopback interface of most systems), the member would never find
+/// its peers, so it is better to fail at startup.
+fn check_route(local_ip: LocalIp, group: SocketAddr) -> io::Result<()> {
+    if local_ip.ip.is_ipv4() != group.is_ipv4() {
+        let description = "bind_addr and mcast_addr have different IP versions";
+        return Err(io::Error::new(ErrorKind::InvalidInput, description));
     }
-    let (probe, _) = open_sender(place, 0, 0)?;
-    probe.connect(&on_link(place, group).into())
+    let (probe, _) = open_sender(local_ip, 0, 0)?;
+    probe.connect(&on_link(local_ip, group).into())
 }
 
-fn open_multicast(place: Place, group: SocketAddr, recv_buf: usize) -> io::Result<Socket> {
+fn open_multicast(local_ip: LocalIp, group: SocketAddr, recv_buf: usize) -> io::Result<Socket> {
     let s = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
     s.set_nonblocking(true)?;
     s.set_reuse_address(true)?;
     let _ = s.set_recv_buffer_size(recv_buf);
-    // Bound to the group, a socket sees no other group's packets; elsewhere this is refused.
+    // Binding to the group address filters out other groups. Windows does not allow it.
     let at = match group {
         SocketAddr::V4(g) if cfg!(windows) => (Ipv4Addr::UNSPECIFIED, g.port()).into(),
         SocketAddr::V6(g) if cfg!(windows) => (Ipv6Addr::UNSPECIFIED, g.port()).into(),
-        // A group of link scope needs the link.
-        SocketAddr::V4(_) | SocketAddr::V6(_) => on_link(place, group),
+        // A link-local group needs a scope id.
+        SocketAddr::V4(_) | SocketAddr::V6(_) => on_link(local_ip, group),
     };
     s.bind(&at.into())?;
-    match (group.ip(), place.ip) {
+    match (group.ip(), local_ip.ip) {
         (IpAddr::V4(g), IpAddr::V4(ip)) => {
             #[cfg(target_os = "linux")]
             s.set_multicast_all_v4(false)?;
@@ -361,18 +370,18 @@ fn open_multicast(place: Place, group: SocketAddr, recv_buf: usize) -> io::Resul
         (IpAddr::V6(g), IpAddr::V6(_)) => {
             #[cfg(target_os = "linux")]
             s.set_multicast_all_v6(false)?;
-            s.join_multicast_v6(&g, place.interface())?;
+            s.join_multicast_v6(&g, local_ip.interface())?;
         }
-        // Refused before.
+        // Already rejected by `check_route`.
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {}
     }
     Ok(s)
 }
 
-/// A group of link scope, with the link.
-pub(super) fn on_link(place: Place, group: SocketAddr) -> SocketAddr {
+/// Adds the interface's scope id to a link-local group address.
+pub(super) fn on_link(local_ip: LocalIp, group: SocketAddr) -> SocketAddr {
     match group.ip() {
         IpAddr::V4(_) => group,
-        IpAddr::V6(_) => Place { scope: place.interface(), ..place }.reach(group),
+        IpAddr::V6(_) => LocalIp { scope: local_ip.interface(), ..local_ip }.reach(group),
     }
 }

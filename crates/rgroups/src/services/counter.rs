@@ -1,4 +1,4 @@
-//! Counters that all members of a group share.
+//! Distributed counters.
 
 use crate::types::error::Diagnose;
 use crate::{Address, Channel, SendError};
@@ -6,12 +6,14 @@ use rgroups_core::Uuid;
 use rgroups_core::services::counter::{CounterAction, CounterCall, CounterFailure};
 use std::time::Duration;
 
-/// A counter that all members of a group share (JGroups `CounterService`). It needs COUNTER in the stack
-/// of every member that uses it: `config.on_top("COUNTER")`.
+/// A 64-bit counter shared by all members of a group (JGroups `CounterService`).
 ///
-/// The coordinator of the view has it; every call is a question to the coordinator and its answer. What
-/// was answered survives the coordinator, as far as a backup lives (`COUNTER.num_backups`), and is
-/// carried out once. A counter that nobody has used begins with its initial value.
+/// Every member that uses it needs COUNTER in its stack: `config.on_top("COUNTER")`.
+///
+/// The coordinator stores the value, so each operation is a round trip to the coordinator. An
+/// operation that received a response was applied exactly once, and survives a failure of the
+/// coordinator as long as a backup survives (`COUNTER.num_backups`). A new counter starts at its
+/// [initial value](Counter::initially).
 ///
 /// ```
 /// use rgroups::{Channel, Config};
@@ -27,8 +29,12 @@ use std::time::Duration;
 /// # Ok(()) }) }
 /// ```
 ///
+/// # Errors
+/// Every operation can fail with a [`CounterError`]. Each variant states whether the operation may
+/// have been applied.
+///
 /// # Cancel safety
-/// Dropping the future of a call gives up the wait: what was asked may be carried out all the same.
+/// Dropping the future of an operation only cancels the wait. The operation may still be applied.
 #[derive(Clone, Debug)]
 pub struct Counter {
     channel: Channel,
@@ -37,58 +43,59 @@ pub struct Counter {
     timeout: Option<Duration>,
 }
 
-/// Why something was not done with a counter, or is not known to have been done.
+/// An error from a counter operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CounterError {
-    /// The stack has no COUNTER. Nothing was done.
+    /// The stack has no COUNTER. The operation had no effect.
     #[error("the stack has no COUNTER")]
     NotInStack,
-    /// The channel is closed; what was on its way may be done.
+    /// The channel is closed. An operation in flight may have been applied.
     #[error("the channel is closed")]
     Closed,
-    /// This member's view is not the primary one. Nothing was done.
-    #[error("the view is not the primary one")]
+    /// This member's view is not primary. The operation had no effect.
+    #[error("counter operation was refused: the view is not primary")]
     NotPrimary,
-    /// No answer in time. If somebody was asked, it may be done.
-    #[error("no answer in time{}", match asked {
-        Some(who) => format!(" of {who}, which may do it"),
-        None => ": nobody could be asked".to_owned(),
+    /// No response arrived in time. If the request was sent, it may still be applied.
+    #[error("counter operation timed out{}", match asked {
+        Some(coordinator) => format!(" waiting for {coordinator}, which may still apply it"),
+        None => " before its request was sent".to_owned(),
     })]
     Timeout {
-        /// The coordinator that was asked; `None`: nobody.
+        /// The coordinator that the request was sent to, or `None` if it was not sent.
         asked: Option<Address>,
     },
-    /// The coordinator that was asked is gone, and whether it did it is not known: a JGroups member is
-    /// or was coordinator, and those remember no requests.
-    #[error("{asked} was asked and is gone; whether it was done is not known")]
+    /// The coordinator left before it responded, and the operation may or may not have been
+    /// applied. This happens when a JGroups member is or was the coordinator, because JGroups keeps
+    /// no record of requests.
+    #[error("the outcome of the counter operation is unknown: coordinator {asked} has left")]
     Unknown {
-        /// Who was asked.
+        /// The coordinator that the request was sent to.
         asked: Address,
     },
-    /// The coordinator said no.
-    #[error("the coordinator refuses: {why}")]
+    /// The coordinator refused the operation.
+    #[error("the coordinator refused the counter operation: {why}")]
     Refused {
-        /// Why, in its words.
+        /// The coordinator's reason.
         why: String,
     },
-    /// So many calls of this member are unanswered. Nothing was done.
-    #[error("{limit} calls of this member are unanswered")]
+    /// This member has too many pending counter operations. The operation had no effect.
+    #[error("too many pending counter operations (limit {limit})")]
     TooMany {
-        /// The limit.
+        /// The maximum number of pending operations.
         limit: u64,
     },
-    /// The name is too long. Nothing was done.
-    #[error("the name of the counter is longer than {limit} bytes")]
+    /// The counter name is too long. The operation had no effect.
+    #[error("the counter name is longer than {limit} bytes")]
     NameTooLong {
-        /// The limit.
+        /// The maximum length in bytes.
         limit: u64,
     },
 }
 
 impl Channel {
-    /// A counter that all members share, which needs COUNTER in the stack. Nothing is sent before it
-    /// is used.
+    /// Returns a handle to the counter called `name`, which requires COUNTER in the stack. Nothing
+    /// is sent until the first operation.
     #[must_use]
     pub fn counter(&self, name: &str) -> Counter {
         Counter::new(self.clone(), name)
@@ -118,67 +125,69 @@ impl Counter {
         Self { channel, name: name.to_owned(), initial: 0, timeout: None }
     }
 
-    /// With this value if nobody has used the counter yet. Default 0.
+    /// Sets the value with which the counter is created if it does not exist yet. Default: 0.
     #[must_use]
     pub fn initially(self, initial: i64) -> Self {
         Self { initial, ..self }
     }
 
-    /// With so much time for each call. Default: `COUNTER.timeout` (60 s).
+    /// Sets the timeout of each operation. Default: `COUNTER.timeout` (60 s).
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
-    /// Its name.
+    /// Returns the counter's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its value.
+    /// Returns the current value.
     pub async fn get(&self) -> Result<i64, CounterError> {
-        self.ask(CounterAction::Get).await
+        self.execute(CounterAction::Get).await
     }
 
-    /// Gives it a value.
+    /// Sets the value.
     pub async fn set(&self, value: i64) -> Result<(), CounterError> {
-        self.ask(CounterAction::Set(value)).await.map(|_| ())
+        self.execute(CounterAction::Set(value)).await.map(|_| ())
     }
 
-    /// Adds to it; at the ends of 64 bits it goes around. Returns what it is then.
+    /// Adds `delta`, wrapping on overflow, and returns the new value.
     pub async fn add_and_get(&self, delta: i64) -> Result<i64, CounterError> {
-        self.ask(CounterAction::AddAndGet(delta)).await
+        self.execute(CounterAction::AddAndGet(delta)).await
     }
 
-    /// Adds 1. Returns what it is then.
+    /// Adds 1 and returns the new value.
     pub async fn increment(&self) -> Result<i64, CounterError> {
         self.add_and_get(1).await
     }
 
-    /// Subtracts 1. Returns what it is then.
+    /// Subtracts 1 and returns the new value.
     pub async fn decrement(&self) -> Result<i64, CounterError> {
         self.add_and_get(-1).await
     }
 
-    /// Gives it the value `update` if it has the value `expected`. Returns what it was before: if that
-    /// is `expected`, it was done.
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals
+    /// `expected` on success.
     pub async fn compare_and_swap(&self, expected: i64, update: i64) -> Result<i64, CounterError> {
-        self.ask(CounterAction::CompareAndSwap { expected, update }).await
+        self.execute(CounterAction::CompareAndSwap { expected, update }).await
     }
 
-    /// Gives it the value `update` if it has the value `expected`. Returns whether it had.
+    /// Sets the value to `update` if it equals `expected`. Returns `true` on success.
     pub async fn compare_and_set(&self, expected: i64, update: i64) -> Result<bool, CounterError> {
-        self.compare_and_swap(expected, update).await.map(|was| was == expected)
+        self.compare_and_swap(expected, update).await.map(|previous| previous == expected)
     }
 
-    /// Deletes it: who uses it next begins with the initial value. A copy at a JGroups member may
-    /// bring it back when that becomes coordinator.
+    /// Deletes the counter, so that its next use starts from the initial value.
+    ///
+    /// A backup on a JGroups member may restore the counter when that member becomes the
+    /// coordinator.
     pub async fn delete(&self) -> Result<(), CounterError> {
-        self.ask(CounterAction::Delete).await.map(|_| ())
+        self.execute(CounterAction::Delete).await.map(|_| ())
     }
 
-    async fn ask(&self, action: CounterAction) -> Result<i64, CounterError> {
+    async fn execute(&self, action: CounterAction) -> Result<i64, CounterError> {
         let call = CounterCall { name: self.name.clone(), initial: self.initial, action };
         let op = self.channel.shared().commands.next_op();
         let result = self.channel.perform(op, call, self.timeout).await;
@@ -196,7 +205,7 @@ fn failure(f: CounterFailure) -> CounterError {
         CounterFailure::Refused { why } => CounterError::Refused { why },
         CounterFailure::TooMany { limit } => CounterError::TooMany { limit },
         CounterFailure::NameTooLong { limit } => CounterError::NameTooLong { limit },
-        // Calls are withdrawn only where nobody waits any more.
+        // An operation is withdrawn only when its caller has stopped waiting.
         _ => CounterError::Closed,
     }
 }

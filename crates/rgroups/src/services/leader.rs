@@ -1,18 +1,20 @@
-//! Who leads a group: the first member of its view, and nobody where that may not be the only one.
+//! Leader election based on the view.
 
-use crate::driver::shared::{Leading, Shared};
+use crate::driver::shared::{LeaderState, Shared};
 use crate::{Address, Channel};
 use rgroups_core::PrimaryStatus;
 use std::sync::{Arc, PoisonError};
 use tokio::sync::watch;
 
-/// Who leads a group, and every change of that. The leader is the coordinator: the first member of the
-/// view. No message is sent for it.
+/// A watcher of the group's leader. Created by [`Channel::leader`].
 ///
-/// With PRIMARY in the stack nobody leads in a view that is not, or not yet, known to be the primary
-/// one, so there is at most one leader at a time, also in a group that is split; a new view has no
-/// leader until its members have agreed. Without PRIMARY each part of a split group has its own, and
-/// after a merge there is one again (docs/guide/partitions.md).
+/// The leader is the coordinator, which is the first member of the view, so the election needs no
+/// messages.
+///
+/// With PRIMARY in the stack, a view has a leader only while it is known to be primary. There is
+/// then at most one leader at a time, even during a partition, and a new view has no leader until
+/// its members have agreed on its status. Without PRIMARY, each partition has its own leader until
+/// the partitions merge. See `docs/guide/partitions.md`.
 ///
 /// ```
 /// use rgroups::{Channel, Config, Leader};
@@ -22,9 +24,9 @@ use tokio::sync::watch;
 /// let mut leaders = ch.leader();
 /// while let Some(leader) = leaders.next().await {
 ///     match leader {
-///         Leader::Me => println!("we do the work from now on"),
-///         Leader::Other(who) => println!("{who} does the work"),
-///         Leader::Nobody => println!("nobody may do it"),
+///         Leader::Me => println!("this member is the leader"),
+///         Leader::Other(member) => println!("{member} is the leader"),
+///         Leader::Nobody => println!("there is no leader"),
 ///     }
 /// #   break;
 /// }
@@ -32,27 +34,27 @@ use tokio::sync::watch;
 /// # Ok(()) }) }
 /// ```
 ///
-/// It does not keep the member in the group.
+/// This handle does not keep the member in the group.
 #[derive(Clone, Debug)]
 pub struct Leaders {
     shared: Arc<Shared>,
-    inner: watch::Receiver<Leading>,
+    inner: watch::Receiver<LeaderState>,
     seen: u64,
 }
 
-/// Who leads.
+/// The leader of a group, as seen by this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Leader {
-    /// This member.
+    /// This member is the leader.
     Me,
-    /// Another member.
+    /// Another member is the leader.
     Other(Address),
-    /// Nobody: the view is not, or not yet, known to be the primary one, or the channel is closed.
+    /// There is no leader: the view is not known to be primary, or the channel is closed.
     Nobody,
 }
 
 impl Channel {
-    /// Who leads the group, and every change of that.
+    /// Returns a watcher of the group's leader.
     #[must_use]
     pub fn leader(&self) -> Leaders {
         Leaders::new(self.shared())
@@ -60,7 +62,7 @@ impl Channel {
 }
 
 impl Leader {
-    /// Whether it is this member.
+    /// Returns `true` if this member is the leader.
     #[must_use]
     pub fn is_me(self) -> bool {
         self == Leader::Me
@@ -72,9 +74,11 @@ impl Leaders {
         Self { inner: shared.leading.subscribe(), shared: Arc::clone(shared), seen: 0 }
     }
 
-    /// Who leads *now*; nothing is marked as seen. Ask it right before what only the leader may do: a
-    /// process that stood still does not believe that it leads once its lease is over (PRIMARY),
-    /// although it has not heard of anything yet.
+    /// Returns the current leader, without marking it as seen.
+    ///
+    /// Call this immediately before an action that only the leader may take. It checks the PRIMARY
+    /// lease against the current time, so a process that was paused stops reporting itself as the
+    /// leader even before it receives any message.
     #[must_use]
     pub fn latest(&self) -> Leader {
         let leading = *self.inner.borrow();
@@ -83,14 +87,17 @@ impl Leaders {
         if leading.closed || claim.is_some_and(|c| c.at(now) != PrimaryStatus::Yes) {
             return Leader::Nobody;
         }
-        self.told(leading)
+        self.to_leader(leading)
     }
 
-    /// At first who leads, then every change of that; `None` when the channel is closed. Who reads
-    /// slowly sees only the newest. The same leader comes again if it did not lead in between.
+    /// Returns the current leader on the first call, and waits for a change on later calls. Returns
+    /// `None` once the channel is closed.
+    ///
+    /// A slow reader sees only the newest leader. The same leader is returned again if it lost and
+    /// regained leadership in between.
     ///
     /// # Cancel safety
-    /// Safe: the change stays unseen.
+    /// This method is cancel safe. A change is marked as seen only when it is returned.
     pub async fn next(&mut self) -> Option<Leader> {
         let seen = self.seen;
         let leading = *self.inner.wait_for(|l| l.closed || l.changes > seen).await.ok()?;
@@ -98,14 +105,14 @@ impl Leaders {
             return None;
         }
         self.seen = leading.changes;
-        Some(self.told(leading))
+        Some(self.to_leader(leading))
     }
 
-    fn told(&self, leading: Leading) -> Leader {
+    fn to_leader(&self, leading: LeaderState) -> Leader {
         match leading.leader {
             None => Leader::Nobody,
-            Some(who) if who == self.shared.local => Leader::Me,
-            Some(who) => Leader::Other(who),
+            Some(member) if member == self.shared.local => Leader::Me,
+            Some(member) => Leader::Other(member),
         }
     }
 }
@@ -115,9 +122,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_leads_outside_the_primary_view_and_each_change_counts() {
+    fn leader_requires_primary_view_and_changes_are_counted() {
         let [a, b] = [1, 2].map(Address::from_bits);
-        let mut l = Leading::default();
+        let mut l = LeaderState::default();
         for (coordinator, primary_status, new, leader) in [
             (a, Some(PrimaryStatus::Unknown), true, None),
             (a, Some(PrimaryStatus::No), false, None),

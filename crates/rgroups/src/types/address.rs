@@ -1,30 +1,32 @@
-//! Who a member is.
+//! Member identities.
 
 use rgroups_core::Uuid;
 use std::fmt;
 
-/// A member: 16 bytes, `Copy`, new for every connect. Ordered as JGroups orders its `UUID`
-/// addresses, so that both implementations elect alike.
+/// The identity of a member: a 128-bit value that is generated on every connect (JGroups `UUID`).
 ///
-/// `Display` prints a short form. The logical name of a member is known to the channel:
-/// [`Channel::name_of`](crate::Channel::name_of).
+/// Addresses sort in the same order as in JGroups, so both implementations elect the same member.
+///
+/// `Display` prints a short form. Use [`Channel::name_of`](crate::Channel::name_of) to get a
+/// member's logical name.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address(pub(crate) Uuid);
 
 impl Address {
-    /// The 128 bits of the identity, as they travel.
+    /// Returns the 128 bits of the identity, as sent on the wire.
     #[must_use]
     pub fn to_bits(self) -> u128 {
         u128::from(self.0.msb) << 64 | u128::from(self.0.lsb)
     }
 
-    /// The address with these bits.
+    /// Creates an address from the result of [`Address::to_bits`].
     #[must_use]
     pub fn from_bits(bits: u128) -> Self {
         Self(Uuid::new((bits >> 64) as u64, bits as u64))
     }
 
-    /// Whether this member runs this toolkit (as opposed to Java's): the identity tells.
+    /// Returns `true` for an rgroups member and `false` for a JGroups member. This is encoded in
+    /// the address.
     #[must_use]
     pub fn is_rgroups(self) -> bool {
         rgroups_core::types::capabilities::is_rgroups(self.0)
@@ -60,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bits_come_back_and_order_is_that_of_signed_halves() {
+    fn address_round_trips_and_sorts_by_signed_halves() {
         let a = Address::from_bits(1 << 127 | 5);
         let b = Address::from_bits(5);
         assert_eq!(a.to_bits(), 1 << 127 | 5);

@@ -1,21 +1,22 @@
-//! The codes of errors and warnings: what they mean, and the number by which JGroups says the same.
-//! A code keeps its meaning for ever; one that is no longer used is not given to something else.
+//! Error and warning codes, with their meanings and JGroups equivalents.
+//!
+//! The meaning of a code never changes, and a retired code is never reused.
 
-/// One code.
+/// An entry in the table of codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Code {
-    /// Such as `RG0301`.
+    /// The code, such as `RG0301`.
     pub code: &'static str,
-    /// JGroups' number, where the meaning is the same.
+    /// The JGroups message code with the same meaning, if there is one.
     pub jgrp: Option<&'static str>,
-    /// What happened.
+    /// A description of the condition.
     pub meaning: &'static str,
-    /// What to try.
+    /// A suggested fix. Empty if there is none.
     pub remedy: &'static str,
 }
 
-/// The entry of a code.
+/// Looks up a code such as `RG0301`.
 #[must_use]
 pub fn find(code: &str) -> Option<&'static Code> {
     ALL.iter().find(|c| c.code == code)
@@ -30,85 +31,135 @@ const fn code(
     Code { code, jgrp, meaning, remedy }
 }
 
-/// All codes, in order. `RG01…` is configuration, `RG02…` the host, `RG03…` joining and leaving,
-/// `RG04…` sending and what peers send, `RG06…` state, `RG08…` calls of methods, `RG09…`
-/// counters, `RG10…` maps.
+/// All codes, in ascending order.
+///
+/// | prefix | area |
+/// |---|---|
+/// | `RG01` | configuration |
+/// | `RG02` | host |
+/// | `RG03` | joining and leaving |
+/// | `RG04` | sending and receiving |
+/// | `RG06` | state transfer |
+/// | `RG08` | RPC |
+/// | `RG09` | counters and locks |
+/// | `RG10` | maps |
 pub const ALL: &[Code] = &[
-    code("RG0100", None, "unknown protocol", "the message names the nearest one"),
+    code(
+        "RG0100",
+        None,
+        "unknown protocol",
+        "check the spelling; the message suggests the most similar name",
+    ),
     code(
         "RG0101",
         Some("JGRP000001"),
-        "unknown attribute of a protocol",
-        "the message names the nearest one; `config explain PROTOCOL` lists all",
+        "unknown protocol attribute",
+        "check the spelling; `rgroups config explain PROTOCOL` lists all attributes",
     ),
     code(
         "RG0102",
         None,
-        "a value that the attribute cannot have",
-        "the message says what it takes",
+        "invalid attribute value",
+        "use a value of the form that the message describes",
     ),
-    code("RG0103", None, "a cluster name that is empty or too long", "1 to 32767 bytes"),
-    code("RG0104", None, "protocols that do not fit together", "the message says which, and why"),
-    code("RG0105", None, "a protocol that does not exist here", "the message names another"),
-    code("RG0106", None, "a file that is not well formed", "the message shows the place"),
-    code("RG0107", None, "a property without an end or without a value", "${name:default}, or -D"),
-    code("RG0108", None, "a file that cannot be read", "the message says why"),
-    code("RG0109", None, "values that contradict each other", "the message shows both"),
-    code("RG0110", None, "a value that JGroups reads in an unexpected way", "write it plainly"),
-    code("RG0111", None, "an attribute without meaning here", "nothing: it is accepted"),
-    code("RG0112", None, "a protocol that is accepted and left out", "nothing"),
-    code("RG0113", None, "an obsolete attribute", "remove it"),
+    code("RG0103", None, "the cluster name is empty or too long", "use a name of 1 to 32767 bytes"),
+    code(
+        "RG0104",
+        None,
+        "the protocols do not form a valid stack",
+        "fix the conflict that the message describes",
+    ),
+    code(
+        "RG0105",
+        None,
+        "the protocol is not implemented in rgroups",
+        "use the alternative that the message suggests",
+    ),
+    code("RG0106", None, "malformed configuration file", "fix the syntax at the reported location"),
+    code(
+        "RG0107",
+        None,
+        "a property reference is unterminated or undefined",
+        "write ${name:default}, or define the property with -D",
+    ),
+    code("RG0108", None, "failed to read a configuration file", "see the message for the cause"),
+    code("RG0109", None, "conflicting attribute values", "change one of the two reported values"),
+    code(
+        "RG0110",
+        None,
+        "JGroups parses the value in an unexpected way",
+        "write the value in an unambiguous form",
+    ),
+    code(
+        "RG0111",
+        None,
+        "the attribute does not apply to rgroups",
+        "no action needed: the attribute is ignored",
+    ),
+    code("RG0112", None, "the protocol is accepted but omitted from the stack", "no action needed"),
+    code("RG0113", None, "obsolete attribute", "remove the attribute"),
     code(
         "RG0114",
         None,
-        "a value that has no effect, or cannot be had, here",
-        "the message says why",
+        "the value has no effect or is unsupported in rgroups",
+        "see the message for the reason",
     ),
-    code(
-        "RG0115",
-        None,
-        "an element in a place where it does not belong",
-        "the message says where",
-    ),
+    code("RG0115", None, "misplaced configuration element", "move or remove the reported element"),
     code(
         "RG0201",
         None,
-        "an address or port that cannot be bound",
-        "`rgroups doctor`; set bind_addr, bind_port or port_range",
+        "failed to bind an address or port",
+        "run `rgroups doctor`; set bind_addr, bind_port or port_range",
     ),
-    code("RG0202", None, "the system refused a thread or randomness", "limits of the process"),
+    code(
+        "RG0202",
+        None,
+        "failed to allocate an OS resource, such as a thread or random bytes",
+        "check the resource limits of the process",
+    ),
     code(
         "RG0203",
         None,
-        "questions (diagnostics) cannot be answered; the member works",
-        "another diag.port, or diag.bind_interfaces",
+        "failed to start diagnostics; the member runs without them",
+        "change diag.port or diag.bind_interfaces",
     ),
-    code("RG0301", None, "could not join", "`rgroups doctor --cluster NAME`"),
-    code("RG0302", None, "no other member was found: first of its group", "`rgroups doctor`"),
-    code("RG0303", None, "left without confirmation", "nothing: the others find out by themselves"),
+    code("RG0301", None, "failed to join the cluster", "run `rgroups doctor --cluster NAME`"),
+    code(
+        "RG0302",
+        None,
+        "no other member was found, so this member started a new group",
+        "if other members should exist, run `rgroups doctor`",
+    ),
+    code(
+        "RG0303",
+        None,
+        "left without confirmation from the coordinator",
+        "no action needed: failure detection removes the member",
+    ),
     code(
         "RG0306",
         None,
-        "the view is not the primary one of the group",
-        "the others go on; it ends with a merge, see docs/guide/partitions.md",
+        "the view is not primary",
+        "the other members continue; wait for a merge (see docs/guide/partitions.md)",
     ),
     code(
         "RG0307",
         None,
-        "members have different rules for primary views",
-        "give PRIMARY the same policy and quorum everywhere",
+        "members have different PRIMARY settings",
+        "configure the same policy and quorum on every member",
     ),
     code(
         "RG0308",
         None,
-        "a member is excluded, and who accused it of what",
-        "if it lives: its host, or the network to it, is slower than failure detection allows",
+        "a suspected member is being excluded",
+        "if the member is alive, its host or network is slower than failure detection allows",
     ),
     code(
         "RG0309",
         None,
-        "left, but the last messages may not have arrived",
-        "the named member is slow or gone; `send_and_wait` waits as long as you want",
+        "left, but the last messages may not have been delivered",
+        "the named member is slow or has failed; to wait longer, call `send_and_wait` before \
+         closing",
     ),
     code(
         "RG0310",
@@ -119,73 +170,87 @@ pub const ALL: &[Code] = &[
     code(
         "RG0402",
         Some("JGRP000032"),
-        "no physical address of a member is known",
-        "it is asked for; lasting: `rgroups doctor` on both sides",
+        "the physical address of a member is unknown",
+        "the address is requested automatically; if this persists, run `rgroups doctor` on both \
+         hosts",
     ),
     code(
         "RG0410",
         None,
-        "a send waits for credits",
-        "the member named reads slowly: speed it up, or raise max_credits",
+        "a send is waiting for credit",
+        "the named member reads too slowly: speed it up, or raise max_credits",
     ),
-    code("RG0411", None, "the channel is closed", ""),
+    code("RG0411", None, "the channel is closed", "connect a new channel"),
     code("RG0412", None, "the destination is not in the view", ""),
-    code("RG0413", None, "a message that the stack cannot carry", "FRAG2 in the stack cuts it"),
+    code(
+        "RG0413",
+        None,
+        "the message exceeds the size limit of the stack",
+        "add FRAG2 to the stack to fragment messages",
+    ),
     code(
         "RG0414",
         None,
-        "the credit of the other members exceeds the memory budget",
-        "lower max_credits of MFC and UFC everywhere, or raise the budget",
+        "the credit granted to other members exceeds the memory budget",
+        "lower max_credits of MFC and UFC on every member, or raise the budget",
     ),
     code(
         "RG0415",
         None,
-        "whether all survivors have the same last messages of an excluded member is not known",
-        "compare them in the application if it matters; a member that was not heard is frozen or gone",
+        "surviving members may differ in the last messages of an excluded member",
+        "compare the messages in the application if necessary; a member that did not respond is \
+         paused or has failed",
     ),
     code(
         "RG0416",
         None,
-        "delivered messages had to go before they were stable",
-        "a member reads slowly; more room: a larger STABLE.max_bytes",
+        "delivered messages were evicted before they became stable",
+        "a member reads too slowly; raise STABLE.max_bytes to retain more messages",
     ),
     code(
         "RG0417",
         None,
-        "a send waited too long for credit and was given up",
-        "the member named reads slowly; slow_member of MFC and UFC says what becomes of such sends",
+        "a send timed out waiting for credit",
+        "the named member reads too slowly; slow_member in MFC and UFC sets the policy",
     ),
     code(
         "RG0418",
         None,
-        "a send was refused because the view is not the primary one",
-        "wait for Event::Primary; minority of PRIMARY says what becomes of such sends",
+        "a send was refused because the view is not primary",
+        "wait for Event::Primary; PRIMARY.minority sets the policy",
     ),
     code(
         "RG0419",
         None,
-        "who installs a view may not have delivered the same before it",
-        "GMS.view_synchrony=true at every member; where all have it, somebody was frozen or cut off",
+        "the members of a new view may have delivered different messages before it",
+        "set GMS.view_synchrony=true on every member; if it is set, a member was paused or \
+         unreachable",
     ),
     code(
         "RG0420",
         Some("JGRP000011"),
-        "a message of somebody who is not in the view",
-        "normal around view changes; lasting: it was excluded and rejoins by MERGE3",
+        "received a message from a non-member",
+        "normal during view changes; if it persists, the sender was excluded and will rejoin \
+         through MERGE3",
     ),
-    code("RG0421", None, "a payload that the wire format has no place for", "send it as bytes"),
-    code("RG0431", None, "acknowledgements need RSVP", "add RSVP to the stack"),
+    code(
+        "RG0421",
+        None,
+        "the wire format cannot represent the payload",
+        "send the payload as bytes",
+    ),
+    code("RG0431", None, "acknowledgements require RSVP", "add RSVP to the stack"),
     code(
         "RG0432",
         None,
-        "a synchronous send waits for a JGroups member that may have no RSVP",
+        "a synchronous send is waiting for a JGroups member that may have no RSVP",
         "add RSVP to its stack, or wait at level OnContiguous for longer than STABLE's interval",
     ),
     code(
         "RG0433",
         None,
-        "a message with the flag RSVP was not acknowledged by all",
-        "send_and_wait tells more",
+        "a message with the RSVP flag was not acknowledged by all members",
+        "use `send_and_wait` to get a result per member",
     ),
     code(
         "RG0434",
@@ -197,7 +262,7 @@ pub const ALL: &[Code] = &[
         "RG0435",
         None,
         "a receiver callback panicked",
-        "see the panic message on standard error; senders are told that the message failed",
+        "see the panic message on standard error; the sender sees the message as failed",
     ),
     code(
         "RG0436",
@@ -208,197 +273,233 @@ pub const ALL: &[Code] = &[
     code(
         "RG0440",
         Some("JGRP000010"),
-        "a packet of another version",
-        "bring all members to one minor version",
+        "received a packet with an incompatible version",
+        "run the same minor version on all members",
     ),
     code(
         "RG0441",
         Some("JGRP000012"),
-        "a message of another cluster on the same address",
-        "a multicast address or port of its own for each cluster",
+        "received a message from another cluster on the same address",
+        "use a separate multicast address or port for each cluster",
     ),
     code(
         "RG0442",
         None,
-        "bytes of a peer that cannot be decoded",
-        "another program on the port, or a protocol that this version does not know: \
-         `rgroups decode` a capture",
+        "failed to decode data from a peer",
+        "another program uses the port, or the peer uses an unknown protocol: run `rgroups \
+         decode` on a capture",
     ),
     code(
         "RG0443",
         None,
-        "a message whose sender is no member identity",
-        "`rgroups decode` a capture",
+        "received a message whose sender is not a member address",
+        "run `rgroups decode` on a capture",
     ),
-    code("RG0449", None, "something of a peer was dropped", ""),
+    code("RG0449", None, "dropped input from a peer", ""),
     code(
         "RG0602",
         None,
-        "nobody answered the request for state",
-        "read Event::StateRequested somewhere",
+        "no member provided the state",
+        "handle Event::StateRequested on at least one other member",
     ),
-    code("RG0603", None, "the state did not come in time", "more time, or another member"),
-    code("RG0604", None, "the state was asked of somebody who is no member", ""),
-    code("RG0605", None, "a state is being fetched already", "wait for it"),
+    code(
+        "RG0603",
+        None,
+        "state transfer timed out",
+        "increase the timeout, or fetch from another member",
+    ),
+    code("RG0604", None, "the requested state provider is not in the view", ""),
+    code("RG0605", None, "a state transfer is already in progress", "wait for it to finish"),
     code(
         "RG0606",
         None,
-        "states need STATE, STATE_SOCK or STATE_TRANSFER",
-        "add one to the stack; the presets have STATE_TRANSFER",
+        "state transfer requires STATE, STATE_SOCK or STATE_TRANSFER",
+        "add one to the stack; the presets include STATE_TRANSFER",
     ),
-    code("RG0607", None, "the channel was closed while a state was fetched", ""),
+    code("RG0607", None, "the channel was closed during a state transfer", ""),
     code(
         "RG0608",
         None,
-        "the application took nothing more of a state in parts",
-        "read the state to its end",
+        "the application stopped reading a streamed state",
+        "read the state to the end",
     ),
-    code("RG0609", None, "the state that is being given is no longer wanted", "nothing"),
+    code("RG0609", None, "the requester no longer needs the state", "no action needed"),
     code(
         "RG0610",
         None,
-        "too many multicasts without flow control came while a state was fetched",
-        "ask again, or raise max_held_bytes",
+        "too many multicasts without flow control arrived during a state transfer",
+        "retry, or raise max_held_bytes",
     ),
-    code("RG0801", None, "too many calls of one member are unanswered", "wait for some of them"),
+    code(
+        "RG0801",
+        None,
+        "this member has too many pending RPCs or service requests",
+        "wait for some of them to complete",
+    ),
     code(
         "RG0802",
         None,
-        "arguments or a result that cannot be written or read",
-        "give caller and callee the same types",
+        "failed to encode or decode the arguments or result of an RPC",
+        "use the same types in the caller and the handler",
     ),
     code(
         "RG0803",
         None,
-        "a member did not answer a call in time",
-        "the message says whether the request had left: else the member reads slowly",
+        "an RPC timed out",
+        "if the message states that the request was not sent, the target reads too slowly",
     ),
-    code("RG0804", None, "a member left during a call", "whether it was carried out is not known"),
+    code(
+        "RG0804",
+        None,
+        "the target left during an RPC",
+        "the request may or may not have been executed",
+    ),
     code(
         "RG0805",
         None,
-        "a JGroups member was called with more than values",
-        "call_values, which both toolkits understand",
+        "an RPC with typed or byte arguments targeted a JGroups member",
+        "use `call_values`, which both rgroups and JGroups support",
     ),
-    code("RG0806", None, "a member has no such method", "give it a handler of this name"),
-    code("RG0807", None, "a handler failed", "the message is the handler's"),
+    code(
+        "RG0806",
+        None,
+        "the target has no such method",
+        "register a handler with that name on the target",
+    ),
+    code("RG0807", None, "an RPC handler failed", "see the handler's error in the message"),
     code(
         "RG0808",
         None,
-        "a member runs as many requests as it can",
-        "handlers that end sooner, or fewer calls at a time",
+        "the target has reached its limit of concurrent requests",
+        "make the handlers faster, or make fewer concurrent RPCs",
     ),
-    code("RG0809", None, "a member cannot read a request", "the same version everywhere"),
+    code(
+        "RG0809",
+        None,
+        "the target failed to decode a request",
+        "run the same version on all members",
+    ),
     code(
         "RG0810",
         None,
-        "the answer of a member was not awaited",
-        "nothing: the call had its answers",
+        "an RPC completed before this target responded",
+        "no action needed: the RPC had enough responses",
     ),
     code(
         "RG0811",
         None,
-        "a member has what a call did as part of its state",
-        "nothing: it has just joined, or come back",
+        "the target skipped an RPC because its fetched state already contains the effect",
+        "no action needed: the target has just joined or rejoined",
     ),
     code(
         "RG0812",
         None,
-        "an answer that the filter of the call does not accept",
-        "nothing: the call was carried out there",
+        "the RPC's filter rejected a response",
+        "no action needed: the target executed the request",
     ),
     code(
         "RG0813",
         None,
-        "a member fetched a state that lacks a call, and did not carry the call out",
-        "call that member again",
+        "the target did not execute an RPC that is missing from its fetched state",
+        "repeat the RPC for that member",
     ),
-    code("RG0901", None, "the stack has no COUNTER", "add it: config.on_top(\"COUNTER\")"),
+    code("RG0901", None, "the stack has no COUNTER", "add it with config.on_top(\"COUNTER\")"),
     code(
         "RG0902",
         None,
-        "no answer about a counter in time",
-        "the coordinator has no COUNTER, is slow, or is not in the primary view",
+        "a counter operation timed out",
+        "check that the coordinator has COUNTER, is responsive and is in the primary view",
     ),
     code(
         "RG0903",
         None,
-        "whether a counter was changed is not known",
-        "read it: a JGroups coordinator that is gone may have done it",
+        "the outcome of a counter operation is unknown",
+        "read the counter: a JGroups coordinator may have applied the operation before it left",
     ),
-    code("RG0904", None, "the coordinator refused something of a counter", "the message says why"),
+    code(
+        "RG0904",
+        None,
+        "the coordinator refused a counter operation",
+        "see the message for the reason",
+    ),
     code(
         "RG0905",
         None,
-        "too many calls of counters, or a name that is too long",
-        "wait for some of them; a shorter name",
+        "too many counter operations are pending, or the counter name is too long",
+        "wait for some of them to complete, or use a shorter name",
     ),
-    code("RG0911", None, "the stack has no LOCK", "add it: config.on_top(\"LOCK\")"),
+    code("RG0911", None, "the stack has no LOCK", "add it with config.on_top(\"LOCK\")"),
     code(
         "RG0912",
         None,
-        "a lock is not to be had in time",
-        "somebody else has it: wait for longer",
+        "failed to acquire a lock in time",
+        "the lock is held: retry with a longer timeout",
     ),
     code(
         "RG0913",
         None,
-        "a semaphore has another number of permits",
-        "all members say the same number while anybody uses it",
+        "the semaphore is in use with a different number of permits",
+        "use the same number of permits on all members while the semaphore is in use",
     ),
     code(
         "RG0914",
         None,
-        "too many locks of one member, or a name that is too long",
-        "give some back, or raise LOCK.max_requests; a shorter name",
+        "this member has too many lock requests, or the lock name is too long",
+        "release some locks, raise LOCK.max_requests, or use a shorter name",
     ),
     code(
         "RG0915",
         None,
-        "a lock was lost before it was given back",
-        "see `LockGuard::lost`: somebody else may have had it meanwhile; use the token",
+        "a lock was lost before it was released",
+        "another member may have held it: watch `LockGuard::lost` and use the fencing token",
     ),
     code(
         "RG0916",
         None,
-        "nobody said in time who has a lock",
-        "the view is not known to be the primary one, has changed, or a member is slow; ask again",
+        "a lock status request timed out",
+        "retry: the view has changed or is not known to be primary, or a member is slow",
     ),
     code(
         "RG1001",
         None,
-        "a map in a stack without SEQUENCER",
-        "add it below FRAG2, as config.with_total_order() does; or MapBuilder::unordered",
+        "a map was opened on a stack without SEQUENCER",
+        "add SEQUENCER below FRAG2 with config.with_total_order(), or use MapBuilder::unordered",
     ),
     code(
         "RG1002",
         None,
-        "the state of the others is no map of values",
-        "only boxed numbers, booleans, characters, strings and byte arrays can be taken over",
+        "the fetched state is not a map of supported values",
+        "store only boxed numbers, booleans, characters, strings and byte arrays",
     ),
-    code("RG1003", None, "a key or a value that has no place in a map", "the message says why"),
+    code(
+        "RG1003",
+        None,
+        "a map key or value is unsupported or has the wrong type",
+        "see the message for the reason",
+    ),
     code(
         "RG1004",
         None,
-        "a change of a map that not all are known to have",
-        "it is on its way to them; the message says who",
+        "a map change was not confirmed by all members",
+        "the change is still in flight to the members that the message lists",
     ),
     code(
         "RG1005",
         None,
-        "the copies of a map were not in step in time",
-        "try again; all members of its cluster must have opened the map",
+        "timed out waiting for map replicas to synchronise",
+        "retry; every member of the cluster must have opened the map",
     ),
     code(
         "RG1006",
         None,
-        "copies of a map differ, and could not be made equal",
-        "the message says whose and why; who leaves and joins again has the map of the others",
+        "map replicas have diverged and could not be reconciled",
+        "see the message for the members and the cause; a member that leaves and rejoins \
+         fetches the map again",
     ),
     code(
         "RG1007",
         None,
-        "a change of a map met a change of the view, and may not last",
-        "read the key after the next change that succeeds",
+        "a map change overlapped a view change and may be lost",
+        "read the key after the next successful change",
     ),
 ];

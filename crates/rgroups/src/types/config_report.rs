@@ -1,21 +1,22 @@
-//! What was found while a configuration was read: all of it at once, each with place and fix.
+//! Diagnostics from loading a configuration. All problems are reported together, each with its
+//! location and a suggested fix.
 
 use std::fmt;
 
-/// How much a finding matters.
+/// The severity of a [`Diagnostic`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Severity {
     /// The configuration cannot be used.
     Error,
-    /// It can be used, but probably does not do what was meant.
+    /// The configuration is usable, but probably does not behave as intended.
     Warning,
-    /// Worth knowing.
+    /// An informational message.
     Note,
 }
 
 impl Severity {
-    /// `error`, `warning` or `note`.
+    /// Returns `error`, `warning` or `note`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -26,14 +27,14 @@ impl Severity {
     }
 }
 
-/// A place in a file.
+/// A position in a configuration source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The file, as it was named; `-D` for definitions of the command line.
+    /// The file name as given, or `-D` for a definition on the command line.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The column in characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
 }
 
@@ -43,16 +44,16 @@ impl fmt::Display for Location {
     }
 }
 
-/// The line of the file that a finding is about.
+/// The source line that a diagnostic refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Excerpt {
-    /// The line, safe to print.
+    /// The text of the line, safe to print.
     pub(crate) line: String,
-    /// How many characters of it are marked.
+    /// The number of underlined characters.
     pub(crate) width: usize,
 }
 
-/// Something wrong, doubtful or worth knowing about a configuration.
+/// An error, warning or note about a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     pub(crate) severity: Severity,
@@ -64,49 +65,49 @@ pub struct Diagnostic {
     pub(crate) label: String,
     pub(crate) beside: String,
     pub(crate) help: Vec<String>,
-    /// Where it belongs in the order of the report.
+    /// The sort key among diagnostics of the same severity.
     pub(crate) rank: (usize, usize),
 }
 
 impl Diagnostic {
-    /// How much it matters.
+    /// Returns the severity.
     #[must_use]
     pub fn severity(&self) -> Severity {
         self.severity
     }
 
-    /// A stable code, such as `RG0101`.
+    /// Returns the stable [code](crate::codes), such as `RG0101`.
     #[must_use]
     pub fn code(&self) -> &'static str {
         self.code
     }
 
-    /// JGroups' number of the same event, if there is one.
+    /// Returns the equivalent JGroups message code, if there is one.
     #[must_use]
     pub fn jgrp(&self) -> Option<&'static str> {
         self.jgrp
     }
 
-    /// What it is, in one sentence.
+    /// Returns a one-sentence description.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// Where it is.
+    /// Returns the source location, if there is one.
     #[must_use]
     pub fn place(&self) -> Option<&Location> {
         self.place.as_ref()
     }
 
-    /// What to try, or where the rest is to be read.
+    /// Returns suggested fixes and pointers to further information.
     #[must_use]
     pub fn help(&self) -> Vec<String> {
         let label = Some(self.label.clone()).filter(|l| !l.is_empty());
         label.into_iter().chain(self.help.iter().cloned()).collect()
     }
 
-    /// What it is and where, in one line, as for a log.
+    /// Formats the message and its location on one line, for logging.
     #[must_use]
     pub fn one_line(&self) -> String {
         match &self.place {
@@ -115,7 +116,7 @@ impl Diagnostic {
         }
     }
 
-    /// Errors and warnings with the line they are about; notes in one line.
+    /// Writes an error or warning with its source line, or a note on a single line.
     fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let head = format!("{}[{}]: {}", self.severity.name(), self.code, self.message);
         let Some(place) = &self.place else {
@@ -159,7 +160,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// All that was found about a configuration, errors first, each kind in the order of the file.
+/// All diagnostics for a configuration, sorted by severity (errors first) and then by source order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigReport {
     findings: Vec<Diagnostic>,
@@ -172,19 +173,19 @@ impl ConfigReport {
         Self { findings }
     }
 
-    /// Everything.
+    /// Returns all diagnostics.
     #[must_use]
     pub fn findings(&self) -> &[Diagnostic] {
         &self.findings
     }
 
-    /// How many findings matter this much.
+    /// Returns the number of diagnostics with the given severity.
     #[must_use]
     pub fn count(&self, severity: Severity) -> usize {
         self.findings.iter().filter(|f| f.severity == severity).count()
     }
 
-    /// Whether the configuration cannot be used.
+    /// Returns `true` if the report contains an error, which makes the configuration unusable.
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.count(Severity::Error) > 0

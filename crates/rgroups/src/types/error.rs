@@ -1,5 +1,4 @@
-//! Errors: one type an operation, each with a stable code and, where there is something to try, a
-//! hint.
+//! Error types, one per operation. Each error has a stable code and may have a hint.
 
 use crate::net::bind::{NetInterface, interfaces};
 use crate::{Address, ConfigReport, Diagnostic, Message};
@@ -7,57 +6,58 @@ use rgroups_core::SendRefusal;
 use std::io;
 use std::time::Duration;
 
-/// What every error of this crate can say beside its text.
+/// Additional information provided by the errors of this crate.
 pub trait Diagnose: std::error::Error {
-    /// A stable code, such as `RG0301`.
+    /// Returns the stable [code](crate::codes), such as `RG0301`.
     fn code(&self) -> &'static str;
-    /// What to try.
+    /// Returns a suggested fix, if there is one.
     fn hint(&self) -> Option<String>;
-    /// The number by which JGroups says the same, where there is one.
+    /// Returns the equivalent JGroups message code, if there is one.
     fn jgrp(&self) -> Option<&'static str> {
         crate::types::codes::find(self.code()).and_then(|c| c.jgrp)
     }
 }
 
-/// A configuration that cannot be used.
+/// An invalid configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The stack has no such protocol.
     #[error("the stack has no protocol {protocol:?}{}", did_you_mean(.suggestion))]
     UnknownProtocol {
-        /// What was asked for.
+        /// The requested protocol name.
         protocol: String,
-        /// The nearest name.
+        /// The most similar valid name.
         suggestion: Option<String>,
     },
     /// The protocol has no such attribute.
     #[error("{protocol} has no attribute {attribute:?}{}", did_you_mean(.suggestion))]
     UnknownAttribute {
-        /// The protocol.
+        /// The protocol name.
         protocol: String,
-        /// What was asked for.
+        /// The requested attribute name.
         attribute: String,
-        /// The nearest name.
+        /// The most similar valid name.
         suggestion: Option<String>,
     },
-    /// The value is no value of this attribute.
+    /// The value is invalid for the attribute.
     #[error("{protocol}.{attribute}={value:?}: expected {expected}")]
     BadValue {
-        /// The protocol.
+        /// The protocol name.
         protocol: String,
-        /// The attribute.
+        /// The attribute name.
         attribute: String,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What it should be.
+        /// A description of the valid values.
         expected: String,
     },
-    /// The protocols do not fit together.
-    #[error("stack: {}", .0.join("; "))]
+    /// The protocols do not form a valid stack. Contains one message per problem.
+    #[error("invalid stack: {}", .0.join("; "))]
     Stack(Vec<String>),
-    /// A file or its definitions are wrong; everything that is, with places.
-    #[error("the configuration cannot be used:\n{0}")]
+    /// A configuration file or its property definitions are invalid. The report lists every problem
+    /// with its location.
+    #[error("invalid configuration:\n{0}")]
     File(Box<ConfigReport>),
 }
 
@@ -82,61 +82,61 @@ impl Diagnose for ConfigError {
         match self {
             ConfigError::UnknownProtocol { .. } => None,
             ConfigError::UnknownAttribute { protocol, .. } => {
-                Some(format!("all attributes of {protocol}: rgroups config explain {protocol}"))
+                Some(format!("run `rgroups config explain {protocol}` to list its attributes"))
             }
             ConfigError::BadValue { .. } | ConfigError::Stack(_) | ConfigError::File(_) => None,
         }
     }
 }
 
-/// Why a channel could not join.
+/// An error from joining a cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The configuration.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// No interface has an address as asked for.
+    /// No network interface has an address that matches `bind_addr`.
     #[error(
-        "no address for bind_addr={asked:?}{}; this host has: {}",
+        "no address matches bind_addr={asked:?}{}; this host has: {}",
         .reasons.iter().map(|r| format!("; {r}")).collect::<String>(),
         .found.join(", ")
     )]
     NoAddress {
-        /// What was asked for.
+        /// The value of `bind_addr`.
         asked: String,
-        /// Why a rule found nothing, where there is more to say than that nothing matched.
+        /// The reasons why a rule failed, other than that no address matched it.
         reasons: Vec<String>,
-        /// The interfaces and their addresses.
+        /// The host's interfaces and their addresses.
         found: Vec<String>,
     },
     /// A socket could not be bound.
-    #[error("cannot bind {what}: {source}")]
+    #[error("failed to bind {what}: {source}")]
     Bind {
-        /// Which.
+        /// A description of the socket.
         what: String,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// The thread or the randomness that a member needs was refused by the system.
-    #[error("the system refused what a member needs: {0}")]
+    /// An OS resource, such as a thread or random bytes, was unavailable.
+    #[error("failed to allocate an OS resource: {0}")]
     System(#[source] io::Error),
-    /// The cluster name is empty or too long.
-    #[error("the cluster name has {0} bytes; it needs 1 to 32767")]
+    /// The cluster name is empty or longer than 32,767 bytes. Contains its length in bytes.
+    #[error("invalid cluster name: its length is {0} bytes, expected 1 to 32767")]
     ClusterName(usize),
-    /// The join failed for good.
-    #[error("could not join {cluster:?}: {reason}")]
+    /// The join failed permanently.
+    #[error("failed to join cluster {cluster:?}: {reason}")]
     Join {
-        /// The cluster.
+        /// The cluster name.
         cluster: String,
-        /// Why.
+        /// A human-readable reason.
         reason: String,
     },
-    /// It joined, and could not have the state of another member.
+    /// The member joined, but failed to fetch the state.
     #[error(transparent)]
     State(#[from] crate::StateError),
-    /// The channel was closed while it joined.
-    #[error("closed while joining")]
+    /// The channel was closed during the join.
+    #[error("the channel was closed while joining")]
     Closed,
 }
 
@@ -157,11 +157,11 @@ impl Diagnose for ConnectError {
             ConnectError::Config(e) => e.hint(),
             ConnectError::State(e) => e.hint(),
             ConnectError::NoAddress { .. } => {
-                Some("set RGROUPS_BIND_ADDR or the attribute bind_addr of the transport".into())
+                Some("set RGROUPS_BIND_ADDR or the transport's bind_addr attribute".into())
             }
             ConnectError::Bind { what, .. } if what.starts_with("multicast") => Some(
-                "IP multicast is not available here: use Config::tcp, or set UDP.ip_mcast=false \
-                 with another discovery"
+                "IP multicast is not available on this host: use Config::tcp, or set \
+                 UDP.ip_mcast=false with a different discovery protocol"
                     .into(),
             ),
             ConnectError::Bind { source, .. }
@@ -170,11 +170,12 @@ impl Diagnose for ConnectError {
                 Some(own_addresses(&interfaces()))
             }
             ConnectError::Bind { .. } => {
-                Some("set RGROUPS_BIND_ADDR, or another bind_port or port_range".into())
+                Some("set RGROUPS_BIND_ADDR, or change bind_port or port_range".into())
             }
             ConnectError::Join { .. } => Some(
-                "usual causes: AUTH or encryption on one side only; the coordinator cannot connect \
-                 back to our address (external_addr of the transport); it is overloaded"
+                "common causes: AUTH or encryption is configured on one side only; the \
+                 coordinator cannot connect to this member (see the transport's external_addr); \
+                 the coordinator is overloaded"
                     .into(),
             ),
             ConnectError::System(_) | ConnectError::ClusterName(_) | ConnectError::Closed => None,
@@ -182,16 +183,17 @@ impl Diagnose for ConnectError {
     }
 }
 
-/// What a member could bind to instead.
+/// Lists the host's addresses and suggests one to bind to.
 fn own_addresses(all: &[NetInterface]) -> String {
     let list: Vec<String> = all.iter().map(|i| format!("{} {}", i.name, i.ip)).collect();
-    let outward = all.iter().find(|i| !i.ip.is_loopback());
-    let name = outward.or(all.first()).map_or("lo", |i| i.name.as_str());
+    let non_loopback = all.iter().find(|i| !i.ip.is_loopback());
+    let name = non_loopback.or(all.first()).map_or("lo", |i| i.name.as_str());
     format!("this host has: {}; try bind_addr=match-interface:{name}", list.join(", "))
 }
 
-/// Why a message was not sent. Nothing was sent then, and no sequence number was used up;
-/// [`SendError::Unacknowledged`] is the one exception.
+/// An error from sending a message.
+///
+/// Except for [`SendError::Unacknowledged`], nothing was sent and no sequence number was consumed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
@@ -201,44 +203,51 @@ pub enum SendError {
     /// The destination is not in the view.
     #[error("{0} is not in the view")]
     NotMember(Address),
-    /// The stack cannot carry it.
-    #[error("message of {size} bytes is over the limit of {limit}")]
+    /// The message exceeds the size limit of the stack.
+    #[error("message of {size} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
-        /// Its size.
+        /// The message size in bytes.
         size: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// A message with the flag RSVP was sent, and may still arrive.
-    #[error("sent, but not acknowledged by {}", list(.by))]
+    /// A message with the RSVP flag was sent, but not every member acknowledged it. It may still be
+    /// delivered.
+    #[error("message was sent but not acknowledged by {}", list(.by))]
     Unacknowledged {
-        /// Who was silent until the wait ended, or could not handle it.
+        /// The members that did not acknowledge in time, failed to process the message, or left.
         by: Vec<Address>,
     },
-    /// The wire format has no place for it.
-    #[error("cannot send {why}")]
+    /// The message cannot be represented in the wire format.
+    #[error("failed to encode the message: {why}")]
     Unwritable {
-        /// What in it is the reason.
+        /// A description of the part that cannot be encoded.
         why: String,
     },
-    /// Acknowledgements were asked for, and no protocol of this stack collects them.
-    #[error("send_and_wait needs RSVP in the stack")]
+    /// The operation needs acknowledgements, but the stack has no RSVP.
+    #[error("waiting for acknowledgements requires RSVP in the stack")]
     NoRsvp,
     /// A custom protocol layer dropped the message.
     #[error("a protocol layer dropped the message")]
     Dropped,
-    /// No layer of the stack provides the service that a request is for.
+    /// No layer of the stack provides the requested service. Contains the service name.
     #[error("the stack has no {0} service")]
     NoService(&'static str),
+    /// The service refused the request because too many of this member's requests are pending.
+    #[error("too many pending requests (limit {limit})")]
+    TooManyRequests {
+        /// The maximum number of pending requests.
+        limit: u64,
+    },
     /// This member's view is not the primary one, and PRIMARY is configured with
     /// `minority="refuse"`.
-    #[error("not sent: the view is not the primary one of the group")]
+    #[error("message was not sent: the view is not primary")]
     NotPrimary,
-    /// It waited for credit of these members for `slow_member_timeout`, and the configuration says
-    /// `slow_member="fail"`. Nothing of it was sent.
-    #[error("not sent: no credit of {} for too long", list(by))]
+    /// The send waited `slow_member_timeout` for credit, and flow control is configured with
+    /// `slow_member="fail"`. No part of the message was sent.
+    #[error("message was not sent: timed out waiting for credit from {}", list(by))]
     SlowMember {
-        /// Who gave too little credit; may be this member itself.
+        /// The members whose credit is exhausted. May include this member.
         by: Vec<Address>,
     },
 }
@@ -257,6 +266,7 @@ impl Diagnose for SendError {
             SendError::Unacknowledged { .. } => "RG0433",
             SendError::NoRsvp => "RG0431",
             SendError::Dropped | SendError::NoService(_) => "RG0436",
+            SendError::TooManyRequests { .. } => "RG0801",
             SendError::NotPrimary => "RG0418",
             SendError::SlowMember { .. } => "RG0417",
         }
@@ -264,40 +274,43 @@ impl Diagnose for SendError {
 
     fn hint(&self) -> Option<String> {
         match self {
-            SendError::TooLarge { .. } => Some("put FRAG2 into the stack, which cuts it".into()),
-            SendError::Unwritable { .. } => Some("send it as bytes".into()),
-            SendError::Unacknowledged { .. } => {
-                Some("send_and_wait tells more, and takes a timeout".into())
+            SendError::TooLarge { .. } => {
+                Some("add FRAG2 to the stack to fragment messages".into())
             }
-            SendError::Dropped | SendError::NoService(_) => {
+            SendError::Unwritable { .. } => Some("send the payload as bytes".into()),
+            SendError::Unacknowledged { .. } => {
+                Some("use send_and_wait to set a timeout and get a result per member".into())
+            }
+            SendError::Dropped | SendError::NoService(_) | SendError::TooManyRequests { .. } => {
                 crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
             }
-            SendError::NoRsvp => Some("add RSVP to the stack; the presets have it".into()),
+            SendError::NoRsvp => Some("add RSVP to the stack; the presets include it".into()),
             SendError::SlowMember { .. } => Some(
-                "the members named read slowly: speed them up, or see slow_member in MFC and UFC"
+                "the listed members read too slowly: speed them up, or change slow_member in \
+                 MFC and UFC"
                     .into(),
             ),
             SendError::NotPrimary => {
-                Some("wait for Event::Primary; see minority in PRIMARY".into())
+                Some("wait for Event::Primary, or change PRIMARY.minority".into())
             }
             SendError::Closed | SendError::NotMember(_) => None,
         }
     }
 }
 
-/// Why a message was not sent at once.
+/// An error from [`Channel::try_send`](crate::Channel::try_send).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TrySendError {
-    /// It would have to wait.
-    #[error("no credits{}", .blocked_on.map(|a| format!(" left towards {a}")).unwrap_or_default())]
+    /// The send would have to wait.
+    #[error("send would block: no credit{}", .blocked_on.map(|a| format!(" from {a}")).unwrap_or_default())]
     NoCredits {
-        /// Who limits it, where that is known.
+        /// The member whose credit is exhausted, if known.
         blocked_on: Option<Address>,
-        /// The message.
+        /// The unsent message.
         message: Box<Message>,
     },
-    /// It cannot be sent.
+    /// The send failed for a reason other than backpressure.
     #[error(transparent)]
     Other(#[from] SendError),
 }
@@ -312,25 +325,30 @@ impl Diagnose for TrySendError {
 
     fn hint(&self) -> Option<String> {
         match self {
-            TrySendError::NoCredits { .. } => Some("wait with send, or drop it".into()),
+            TrySendError::NoCredits { .. } => {
+                Some("use send to wait for credit, or drop the message".into())
+            }
             TrySendError::Other(e) => e.hint(),
         }
     }
 }
 
-/// A leave that did not go as it should.
+/// An error from [`Channel::close`](crate::Channel::close). The channel is closed nevertheless.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseError {
-    /// The coordinator did not answer in time. The member is gone all the same; the others find
-    /// out by failure detection.
-    #[error("left without confirmation of the coordinator after {0:?}")]
+    /// The coordinator did not confirm the leave in time. The other members will remove this member
+    /// through failure detection. Contains the time waited.
+    #[error("left without confirmation from the coordinator after {0:?}")]
     Unconfirmed(Duration),
-    /// Messages that were accepted may be lost: for two seconds a member gave no credit for them or did
-    /// not confirm them, or all of it took ten. The member is gone all the same.
-    #[error("left, but the last messages may not have arrived: blocked on {blocked_on}")]
+    /// Accepted messages may be lost. Either a member granted no credit or sent no acknowledgement
+    /// for 2 s, or draining took 10 s in total.
+    #[error(
+        "left, but the last messages may not have been delivered: blocked on \
+                 {blocked_on}"
+    )]
     Undelivered {
-        /// The names of those members.
+        /// The names of the members that blocked delivery.
         blocked_on: String,
     },
 }
@@ -348,20 +366,22 @@ impl Diagnose for CloseError {
     }
 }
 
-/// Converts the reason for which the stack refused a message.
+/// Converts the stack's reason for refusing a message into the public error.
 pub(crate) fn refusal(r: SendRefusal) -> SendError {
     match r {
         SendRefusal::NotMember(m) => SendError::NotMember(Address(m)),
         SendRefusal::TooLarge { size, limit } => SendError::TooLarge { size, limit },
         SendRefusal::Dropped => SendError::Dropped,
         SendRefusal::NoService(id) => SendError::NoService(id.0),
+        SendRefusal::TooManyCalls { limit } => SendError::TooManyRequests { limit },
         SendRefusal::NoRsvp => SendError::NoRsvp,
         SendRefusal::NotPrimary => SendError::NotPrimary,
         SendRefusal::NotSent { by } => {
             SendError::SlowMember { by: by.into_iter().map(Address).collect() }
         }
-        // The other refusals answer what this crate does not ask for: attempts, and withdrawals of
-        // calls that somebody still waits for. They happen when a channel closes.
+        // The remaining refusals belong to requests that this crate does not make (non-blocking
+        // attempts), or to operations withdrawn while still awaited, which happens only when the
+        // channel closes.
         _ => SendError::Closed,
     }
 }

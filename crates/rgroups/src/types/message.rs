@@ -1,4 +1,4 @@
-//! Messages as applications see them.
+//! Application messages and their payloads.
 
 use crate::{Address, SendError};
 use bytes::{Bytes, BytesMut};
@@ -7,7 +7,7 @@ use rgroups_core::wire::{Body, Object, Value};
 
 pub use rgroups_core::wire::Flags;
 
-/// A message to the group or to one member, or one that arrived.
+/// An outgoing or received message, addressed to the group or to one member (JGroups `Message`).
 ///
 /// Cloning shares the payload.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,34 +18,34 @@ pub struct Message {
     payload: Payload,
 }
 
-/// What a message carries.
+/// The content of a [`Message`].
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub enum Payload {
-    /// Nothing.
+    /// No content (JGroups `EmptyMessage`).
     #[default]
     Empty,
-    /// Bytes.
+    /// Raw bytes (JGroups `BytesMessage`).
     Bytes(Bytes),
-    /// A value of a JGroups `ObjectMessage`.
+    /// A value (JGroups `ObjectMessage`).
     Object(ObjectValue),
-    /// Messages in one, as a JGroups `CompositeMessage`: at most 65,536, on at most six levels, none of
-    /// them [`Payload::Custom`].
+    /// Nested messages (JGroups `CompositeMessage`). The limits are 65,536 messages and six levels
+    /// of nesting, and no part may be [`Payload::Custom`].
     Parts(Vec<Message>),
-    /// The body of a message type that users registered on the Java side (32 and above).
+    /// A user-defined message type that is registered on the Java side.
     Custom {
-        /// The type.
+        /// The type id, 32 or higher.
         type_id: i16,
-        /// The body, as it came.
+        /// The undecoded body.
         body: Bytes,
     },
 }
 
-/// What a Java peer may send inside an `ObjectMessage`: a value in JGroups' own encodings, or an
-/// opaque blob of Java serialisation, which is never instantiated.
+/// The content of a JGroups `ObjectMessage`: a value in one of JGroups' own encodings, or opaque
+/// Java serialisation data, which is never deserialised.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the variants are named after Java types")]
 pub enum ObjectValue {
     Null,
     Bool(bool),
@@ -56,67 +56,68 @@ pub enum ObjectValue {
     Long(i64),
     Float(f32),
     Double(f64),
-    /// At most 65,534 bytes, unless it is all ASCII.
+    /// A string. Limited to 65,534 bytes unless it is pure ASCII.
     Str(String),
     ByteArray(Bytes),
-    /// A Java serialisation stream. Members of this toolkit read it as the last argument of a call only.
+    /// A Java serialisation stream. In an RPC, an rgroups member can decode it only as the last
+    /// argument.
     JavaSerialized(Bytes),
-    /// An object of JGroups itself, such as a view or a digest, as text.
+    /// A text rendering of an internal JGroups object, such as a view or a digest.
     JGroups(String),
 }
 
 impl Message {
-    /// A message to everybody in the view, also to ourselves.
+    /// Creates a message to every member of the view, including the sender.
     #[must_use]
     pub fn multicast(payload: impl Into<Payload>) -> Self {
         Self { dest: None, src: None, flags: Flags::empty(), payload: payload.into() }
     }
 
-    /// A message to one member.
+    /// Creates a message to one member.
     #[must_use]
     pub fn unicast(to: Address, payload: impl Into<Payload>) -> Self {
         Self { dest: Some(to), ..Self::multicast(payload) }
     }
 
-    /// With these flags added.
+    /// Adds `flags` to the message's flags.
     #[must_use]
     pub fn with_flags(mut self, flags: Flags) -> Self {
         self.flags |= flags;
         self
     }
 
-    /// Who sent it; `None` for one that was not sent.
+    /// Returns the sender of a received message, or `None` for a message created locally.
     #[must_use]
     pub fn source(&self) -> Option<Address> {
         self.src
     }
 
-    /// Whom it is for; `None`: the group.
+    /// Returns the destination, or `None` for a multicast.
     #[must_use]
     pub fn dest(&self) -> Option<Address> {
         self.dest
     }
 
-    /// The flags.
+    /// Returns the flags.
     #[must_use]
     pub fn flags(&self) -> Flags {
         self.flags
     }
 
-    /// What it carries.
+    /// Returns the payload.
     #[must_use]
     pub fn payload(&self) -> &Payload {
         &self.payload
     }
 
-    /// What it carries, taken out.
+    /// Consumes the message and returns its payload.
     #[must_use]
     pub fn into_payload(self) -> Payload {
         self.payload
     }
 
-    /// The bytes it carries: those of a byte payload or byte array, none of an empty one; `None`
-    /// for other objects.
+    /// Returns the content of a byte payload, a byte array or an empty payload. Returns `None` for
+    /// any other payload.
     #[must_use]
     pub fn bytes(&self) -> Option<&Bytes> {
         static EMPTY: Bytes = Bytes::new();
@@ -127,7 +128,7 @@ impl Message {
         }
     }
 
-    /// The text it carries: a string, or bytes that are UTF-8.
+    /// Returns the payload as text if it is a string or valid UTF-8.
     #[must_use]
     pub fn text(&self) -> Option<&str> {
         match &self.payload {
@@ -140,7 +141,7 @@ impl Message {
         }
     }
 
-    /// Payload bytes, roughly: what it costs in flow control.
+    /// Returns the approximate payload size in bytes, which determines the cost in flow control.
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.payload {
@@ -151,13 +152,13 @@ impl Message {
         }
     }
 
-    /// Whether it carries nothing.
+    /// Returns `true` if [`len`](Self::len) is zero.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its bytes, if it is a multicast of nothing else.
+    /// Returns the payload if this is a multicast of non-empty bytes without flags.
     #[inline]
     pub(crate) fn bare_mut(&mut self) -> Option<&mut Bytes> {
         match &mut self.payload {
@@ -168,21 +169,23 @@ impl Message {
         }
     }
 
-    /// The flags with which it is sent.
+    /// Returns the flags to put on the wire.
     pub(crate) fn sent_flags(&self) -> Flags {
         let mut flags = self.flags;
         if self.src.is_some() {
-            // That its author waited for it says nothing of who sends it on.
+            // A forwarded message does not inherit the original sender's request for
+            // acknowledgements.
             flags -= Flags::RSVP | Flags::RSVP_NB;
         }
         if flags.contains(Flags::NO_RELIABILITY) {
-            // A lost one would take its credit with it.
+            // The credit of a lost message would never be returned.
             flags |= Flags::NO_FC;
         }
         flags
     }
 
-    /// As it is sent. A message that was received is sent on as one of this member.
+    /// Converts the message for sending. A received message is forwarded with this member as its
+    /// sender.
     pub(crate) fn into_sent(self) -> Result<wire::Message, SendError> {
         let m = Self { src: None, flags: self.sent_flags(), ..self }.into_wire();
         m.body.check().map_err(|why| SendError::Unwritable { why: why.to_string() })?;
@@ -203,7 +206,7 @@ impl Message {
         }
     }
 
-    /// A multicast that carries nothing but bytes.
+    /// Creates a received multicast with a byte payload and no flags.
     pub(crate) fn received(src: Address, payload: Bytes) -> Self {
         let payload = Payload::Bytes(payload);
         Self { dest: None, src: Some(src), flags: Flags::empty(), payload }
@@ -303,7 +306,7 @@ impl ObjectValue {
         match o {
             None | Some(Object::Wrapped(None)) => ObjectValue::Null,
             Some(Object::Primitive(v)) => Self::from_value(v),
-            // Bytes that are no value of JGroups are left as they are.
+            // Bytes that do not decode as a JGroups value are passed through unchanged.
             Some(Object::Wrapped(Some(b))) => Value::decode_buffer(b.clone())
                 .map_or(ObjectValue::JavaSerialized(b), Self::from_value),
             Some(other) => ObjectValue::JGroups(format!("{other:?}")),
@@ -362,7 +365,7 @@ impl From<Vec<u8>> for Payload {
     }
 }
 
-/// The values that Rust has a type for.
+/// Implements `From` for the Rust types that correspond to an [`ObjectValue`] variant.
 macro_rules! values {
     ($($type:ty => $variant:ident),* $(,)?) => {
         $(impl From<$type> for ObjectValue {
@@ -388,25 +391,25 @@ impl From<ObjectValue> for Payload {
 mod tests {
     use super::*;
 
-    fn there_and_back(m: Message) -> Message {
+    fn round_trip(m: Message) -> Message {
         Message::from_wire(Address::from_bits(7), m.into_wire())
     }
 
     #[test]
-    fn bytes_text_and_objects_survive_the_stack() {
-        let m = there_and_back(Message::multicast("hello"));
+    fn bytes_text_and_objects_round_trip() {
+        let m = round_trip(Message::multicast("hello"));
         assert_eq!((m.text(), m.source()), (Some("hello"), Some(Address::from_bits(7))));
-        let m = there_and_back(Message::multicast(ObjectValue::Str("hi".into())));
+        let m = round_trip(Message::multicast(ObjectValue::Str("hi".into())));
         assert_eq!(m.text(), Some("hi"));
         assert!(m.flags().contains(Flags::SERIALIZED));
         let blob = ObjectValue::JavaSerialized(Bytes::from_static(b"\xac\xed\0\x05x"));
-        let m = there_and_back(Message::multicast(blob.clone()));
+        let m = round_trip(Message::multicast(blob.clone()));
         assert_eq!(m.payload(), &Payload::Object(blob));
     }
 
     #[test]
-    fn a_unicast_knows_its_destination() {
+    fn unicast_keeps_its_destination() {
         let to = Address::from_bits(9);
-        assert_eq!(there_and_back(Message::unicast(to, "x")).dest(), Some(to));
+        assert_eq!(round_trip(Message::unicast(to, "x")).dest(), Some(to));
     }
 }

@@ -1,19 +1,20 @@
-//! Whether a view is the primary one of its group.
+//! The primary status of a view.
 
 use rgroups_core as core;
 use std::fmt;
 
-/// What this member says of its view, where the stack has PRIMARY (docs/guide/partitions.md).
+/// Whether this member's view is the primary view. Requires PRIMARY in the stack; see
+/// `docs/guide/partitions.md`.
 ///
-/// There is never more than one primary view at a time. A member that loses contact with too many
-/// others says [`PrimaryStatus::Unknown`] before they can go on without it.
+/// At most one view is primary at any time. A member that loses contact with too many others
+/// changes to [`PrimaryStatus::Unknown`] before they can continue without it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PrimaryStatus {
-    /// The members have not agreed yet, or this one has no contact with enough of them.
+    /// The members have not agreed yet, or this member has lost contact with too many of them.
     Unknown,
-    /// It is the primary view.
+    /// The view is primary.
     Yes,
-    /// It is not, and will not become it.
+    /// The view is not primary and will not become primary.
     No,
 }
 

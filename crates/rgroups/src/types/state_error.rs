@@ -1,19 +1,19 @@
-//! Why a state could not be had, or given.
+//! Errors of state transfer.
 
 use crate::Address;
 use crate::types::error::Diagnose;
 use std::fmt;
 use std::time::Duration;
 
-/// A member that was asked for its state, and what became of it.
+/// One attempt to fetch the state from a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StateAttempt {
-    /// The member.
+    /// The provider.
     pub member: Address,
-    /// Its logical name, if it is known.
+    /// The provider's logical name, if known.
     pub name: String,
-    /// What became of it, in words.
+    /// A human-readable description of how the attempt ended.
     pub outcome: String,
 }
 
@@ -23,56 +23,60 @@ impl fmt::Display for StateAttempt {
     }
 }
 
-/// Why there is no state.
+/// An error from fetching or providing a state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateError {
-    /// Everybody who was asked left or refused.
-    #[error("nobody gave the state (view {view}): {}", listed(.tried))]
+    /// Every provider that was tried left or refused.
+    #[error("no member provided the state (view {view}): {}", listed(.tried))]
     NoProvider {
-        /// The view, with names.
+        /// The view, formatted with logical names.
         view: String,
-        /// Who was asked.
+        /// The attempts that were made.
         tried: Vec<StateAttempt>,
     },
-    /// The time was over.
-    #[error("no state after {after:?}: {}", listed(.tried))]
+    /// The transfer timed out.
+    #[error("state transfer timed out after {after:?}: {}", listed(.tried))]
     TimedOut {
-        /// How long it took.
+        /// The elapsed time.
         after: Duration,
-        /// Who was asked.
+        /// The attempts that were made.
         tried: Vec<StateAttempt>,
     },
-    /// The member that was to be asked is not in the view.
-    #[error("cannot ask {0} for its state: it is not in the view")]
+    /// The requested provider is not in the view.
+    #[error("failed to fetch the state: {0} is not in the view")]
     NotMember(Address),
-    /// Another call is running.
+    /// This member is already fetching a state.
     #[error("this member is already fetching a state")]
     Busy,
-    /// The stack has no protocol for it.
-    #[error("fetching a state needs STATE, STATE_SOCK or STATE_TRANSFER in the stack")]
+    /// The stack has no state transfer protocol.
+    #[error("state transfer requires STATE, STATE_SOCK or STATE_TRANSFER in the stack")]
     NotInStack,
-    /// Too many multicasts without flow control came meanwhile. They are delivered.
-    #[error("more than {limit} bytes of multicasts without flow control waited for the state")]
+    /// Too many multicasts without flow control arrived during the transfer. They are still
+    /// delivered.
+    #[error(
+        "state transfer failed: held multicasts without flow control exceeded {limit} \
+                 bytes"
+    )]
     Overflow {
-        /// How many bytes of them may wait (`max_held_bytes`).
+        /// The maximum size of the held multicasts, in bytes (`max_held_bytes`).
         limit: u64,
     },
-    /// Of a state that came in parts this application took nothing more.
-    #[error("this application took nothing of the state for {after:?}: {}", listed(.tried))]
+    /// The local application stopped reading a streamed state.
+    #[error("state transfer failed: the application did not read the state for {after:?}: {}", listed(.tried))]
     NotTaken {
-        /// For so long.
+        /// The time since the application last read from the state.
         after: Duration,
-        /// Who was asked.
+        /// The attempts that were made.
         tried: Vec<StateAttempt>,
     },
-    /// The member that a state was being given to has left, has it from somebody else, or has given
-    /// up.
-    #[error("the state is no longer wanted by {by}: {why}")]
+    /// The requester has left, has obtained the state from another provider, or has cancelled the
+    /// transfer.
+    #[error("state transfer to {by} was aborted: {why}")]
     NotWanted {
-        /// Its logical name, if it is known.
+        /// The requester's logical name, if known.
         by: String,
-        /// Why, in words.
+        /// A human-readable reason.
         why: String,
     },
     /// The channel is closed.
@@ -82,7 +86,7 @@ pub enum StateError {
 
 fn listed(tried: &[StateAttempt]) -> String {
     match tried {
-        [] => "nobody was asked".to_owned(),
+        [] => "no provider was tried".to_owned(),
         _ => tried.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
     }
 }
@@ -105,23 +109,22 @@ impl Diagnose for StateError {
     fn hint(&self) -> Option<String> {
         match self {
             StateError::NoProvider { .. } => Some(
-                "a member gives its state by answering Event::StateRequested, or in \
+                "the provider must respond to Event::StateRequested or implement \
                  Receiver::get_state"
                     .into(),
             ),
             StateError::TimedOut { .. } => Some(
-                "is its application reading its events? Otherwise allow more time (at most \
-                 BARRIER.max_close_time), or ask another member"
+                "check that the provider reads its events, increase the timeout (up to \
+                 BARRIER.max_close_time), or fetch from another member"
                     .into(),
             ),
             StateError::NotInStack => {
-                Some("add STATE_TRANSFER to the stack; the presets have it".into())
+                Some("add STATE_TRANSFER to the stack; the presets include it".into())
             }
-            StateError::Overflow { .. } => Some("ask again, or raise max_held_bytes".into()),
-            StateError::NotTaken { .. } => Some(
-                "call StateReader::next until it says that there is nothing more, or drop it"
-                    .into(),
-            ),
+            StateError::Overflow { .. } => Some("retry, or raise max_held_bytes".into()),
+            StateError::NotTaken { .. } => {
+                Some("call StateReader::next until it returns None, or drop the reader".into())
+            }
             StateError::NotMember(_)
             | StateError::Busy
             | StateError::Closed

@@ -1,4 +1,4 @@
-//! Numbers about a channel: cheap ones that are always at hand, and a full inspection.
+//! Channel statistics: cheap counters and gauges, and a full inspection of the stack.
 
 use crate::Address;
 use rgroups_core as core;
@@ -6,48 +6,49 @@ use rgroups_core::stack::query::{CreditAccount, WindowGauge, WindowKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Counters since the channel connected.
+/// Cumulative counters since the channel connected. See [`Channel::stats`](crate::Channel::stats).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Messages that flow control admitted.
+    /// Messages admitted by flow control.
     pub msgs_sent: u64,
-    /// Messages handed to [`Events`](crate::Events).
+    /// Messages delivered to [`Events`](crate::Events).
     pub msgs_received: u64,
     /// Payload bytes of the messages sent.
     pub payload_sent: u64,
     /// Payload bytes of the messages received.
     pub payload_received: u64,
-    /// Bytes that left through sockets, with headers and retransmissions.
+    /// Bytes written to sockets, including headers and retransmissions.
     pub bytes_sent: u64,
-    /// Bytes that arrived through sockets.
+    /// Bytes read from sockets.
     pub bytes_received: u64,
     /// Datagrams sent.
     pub datagrams_sent: u64,
     /// Datagrams received.
     pub datagrams_received: u64,
-    /// Datagrams that the kernel or a full queue refused; the protocols send them again.
+    /// Outgoing datagrams dropped by the kernel or by a full queue. The reliable protocols
+    /// retransmit them.
     pub datagrams_dropped: u64,
-    /// Datagrams that arrived and found no room in a socket of this member (Linux).
+    /// Incoming datagrams dropped because a socket's receive buffer was full. Linux only.
     pub datagrams_overflowed: u64,
-    /// System calls that failed without harm.
+    /// System calls that failed with a non-fatal error.
     pub socket_errors: u64,
-    /// How long at least one send was waiting for credit.
+    /// Total time during which at least one send was waiting for credit.
     pub blocked_on_credits: Duration,
     /// Views installed.
     pub views: u64,
-    /// Of these, merges.
+    /// Merge views installed. They are also counted in `views`.
     pub merges: u64,
     /// Messages without flow control that were dropped because `inbound_limit` was reached.
     pub dropped_over_inbound_limit: u64,
-    /// Turns of the driver: an idle member has few.
+    /// Turns that the driver has run. The count grows slowly on an idle member.
     pub turns: u64,
-    /// How often the driver waited for its sockets, read from one or wrote to one.
+    /// System calls that the driver made to poll, read or write its sockets.
     pub system_calls: u64,
 }
 
 impl Stats {
-    /// All of them, by name.
+    /// Passes each counter to `out` with its metric name.
     pub(crate) fn each(&self, out: &mut dyn FnMut(&str, u64)) {
         out("msgs_sent", self.msgs_sent);
         out("msgs_received", self.msgs_received);
@@ -69,28 +70,29 @@ impl Stats {
     }
 }
 
-/// What is held where, now.
+/// Current queue sizes and backpressure. See [`Channel::gauges`](crate::Channel::gauges).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gauges {
-    /// Messages delivered and not yet taken by the reader of `Events`.
+    /// Messages in the event queue that the application has not read yet.
     pub events_queued: u64,
-    /// Their bytes.
+    /// Size of those messages, in bytes.
     pub events_queued_bytes: u64,
-    /// Bytes delivered and not yet consumed: what we owe to senders as credit.
+    /// Bytes delivered but not yet consumed. Their credit has not been returned to the senders.
     pub unconsumed_bytes: u64,
-    /// Bytes admitted and not yet taken by the driver.
+    /// Bytes admitted but not yet processed by the driver.
     pub outbound_bytes: u64,
-    /// Bytes that may be multicast without waiting.
+    /// Bytes that can be multicast without waiting.
     pub multicast_window: u64,
-    /// Who made a send wait for more than a second, if one is waiting; may be this member itself.
+    /// The members whose exhausted credit has blocked a pending send for more than one second. May
+    /// include this member.
     pub blocked_on: Vec<Address>,
-    /// How long that send has been waiting.
+    /// How long that send has been blocked.
     pub blocked_for: Option<Duration>,
 }
 
 impl Gauges {
-    /// Those that are numbers, by name.
+    /// Passes each numeric gauge to `out` with its metric name.
     pub(crate) fn each(&self, out: &mut dyn FnMut(&str, u64)) {
         let blocked = self.blocked_for.unwrap_or_default();
         out("events_queued", self.events_queued);
@@ -103,66 +105,66 @@ impl Gauges {
     }
 }
 
-/// Room for sends.
+/// The available send capacity. See [`Channel::send_window`](crate::Channel::send_window).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SendWindow {
-    /// Bytes that may be sent without waiting.
+    /// Bytes that can be sent without waiting.
     pub bytes: u64,
-    /// Whom a larger message would wait for, where that is known.
+    /// The member whose credit would block a larger message, if known.
     pub blocked_on: Option<Address>,
 }
 
-/// Everything that protocols report about themselves.
+/// A snapshot of the state of all protocols. See [`Channel::inspect`](crate::Channel::inspect).
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// Counters and gauges: protocol, name, value. What the parts around the protocols count is
-    /// there as well: `EDGE` (connections and frames), `CHANNEL` ([`Stats`] and [`Gauges`]) and
-    /// `DROPPED` (what came from the network and was not taken, by reason). All of them are listed
-    /// in `docs/reference/metrics.md`.
+    /// Counters and gauges as `(protocol, name, value)`.
+    ///
+    /// Besides the protocols, there are three more sources: `EDGE` (connections and frames),
+    /// `CHANNEL` ([`Stats`] and [`Gauges`]) and `DROPPED` (discarded network input, by reason).
+    /// `docs/reference/metrics.md` lists all metrics.
     pub counters: Vec<(String, String, u64)>,
-    /// Flow control, multicasts: both halves of the account with each member.
+    /// The multicast credit account with each member (MFC).
     pub multicast_credits: Vec<Credit>,
-    /// Flow control, unicasts.
+    /// The unicast credit account with each member (UFC).
     pub unicast_credits: Vec<Credit>,
-    /// Windows of the reliable protocols.
+    /// The windows of the reliable protocols.
     pub windows: Vec<Window>,
-    /// What is not stable, and why; `None` in a stack without STABLE.
+    /// The progress of the stability protocol; `None` if the stack has no STABLE.
     pub stability: Option<Stability>,
-    /// Whom a send has been waiting for since more than a second, if one is
-    /// (`CHANNEL.blocked_for_ms` says how long).
+    /// The members that have blocked a pending send for more than one second. The metric
+    /// `CHANNEL.blocked_for_ms` gives the duration.
     pub blocked_on: Vec<Address>,
     /// Members that failure detection suspects.
     pub suspects: Vec<Address>,
-    /// Who accuses them, and why: one entry of each protocol of failure detection that does.
+    /// The details of each suspicion, with one entry per failure detection protocol that raised it.
     pub suspicions: Vec<Suspicion>,
-    /// Physical addresses of members, as far as known.
+    /// The known physical addresses of members.
     pub physical: Vec<(Address, SocketAddr)>,
-    /// Names of the protocols, bottom first.
+    /// The protocol names, from the bottom of the stack to the top.
     pub protocols: Vec<String>,
-    /// What was dropped of what came from the network: reason, how often. Only reasons that
-    /// occurred.
+    /// Discarded network input as `(reason, count)`. Reasons with a count of zero are omitted.
     pub dropped: Vec<(String, u64)>,
-    /// Other clusters whose messages came to our address, by name.
+    /// Other clusters whose messages arrived at this member's address, by cluster name.
     pub clusters_heard: Vec<ForeignTraffic>,
-    /// Versions other than ours of packets that came, such as "5.4.3".
+    /// Other protocol versions seen in received packets, such as "5.4.3".
     pub versions_heard: Vec<ForeignTraffic>,
-    /// Members that sent although they are not in the view.
+    /// Non-members from which messages were received.
     pub outsiders_heard: Vec<ForeignTraffic>,
-    /// What was wrong with the last bytes that were no packets.
+    /// The decoding error of the most recent input that was not a valid packet.
     pub garbage_heard: Option<ForeignTraffic>,
 }
 
-/// A member that failure detection suspects.
+/// A suspicion raised by failure detection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Suspicion {
-    /// Who.
+    /// The suspected member.
     pub member: Address,
-    /// Who accused it first, as far as is known here.
+    /// The member that first raised the suspicion, as far as this member knows.
     pub by: Address,
-    /// Why, in words: "no heartbeat for 41.2 s".
+    /// A human-readable reason, such as "no heartbeat for 41.2 s".
     pub reason: String,
 }
 
@@ -172,72 +174,72 @@ impl From<core::Suspicion> for Suspicion {
     }
 }
 
-/// Something that was heard of processes outside the group.
+/// A record of traffic from processes outside the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ForeignTraffic {
-    /// What; text of other processes is escaped.
+    /// A description of the traffic. Text supplied by other processes is escaped.
     pub what: String,
-    /// How often.
+    /// The number of occurrences.
     pub times: u64,
-    /// How long ago last.
+    /// The time since the last occurrence.
     pub ago: Duration,
-    /// From where last, if known.
+    /// The source address of the last occurrence, if known.
     pub from: Option<SocketAddr>,
 }
 
-/// Multicasts that not everybody is known to have delivered. How many bytes are kept of each sender
-/// for that is in [`Inspection::windows`].
+/// The multicasts that are not yet known to be delivered by every member (STABLE).
+/// [`Inspection::windows`] shows how many bytes are retained per sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stability {
-    /// At the coordinator: who has not reported in the running round.
+    /// The members that have not reported in the current round. Set only at the coordinator.
     pub waiting_for: Vec<Address>,
-    /// At the coordinator, after the last complete round: whose messages, from which number on, and
-    /// who has not delivered that one.
+    /// The result of the last complete round as `(sender, first unstable seqno, member that has not
+    /// delivered it)`. Set only at the coordinator.
     pub held_back: Vec<(Address, i64, Address)>,
-    /// The oldest multicast here that is not known to be stable: its sender, its number, its age
-    /// (which may be too high by the time between two reports).
+    /// The oldest local multicast that is not known to be stable, as `(sender, seqno, age)`. The
+    /// age may be too high by up to one reporting interval.
     pub oldest: Option<(Address, i64, Duration)>,
 }
 
-/// Both halves of a flow-control account.
+/// The sending and receiving sides of a flow control account with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Credit {
-    /// The other member (for multicasts also this one).
+    /// The peer. For multicasts, this member also has an account with itself.
     pub peer: Address,
-    /// Bytes granted to us and unused.
+    /// Unused credit that the peer has granted to this member, in bytes.
     pub balance: u64,
-    /// `balance` minus what waits; below zero while a send waits.
+    /// `balance` minus the bytes waiting for credit. Negative while a send is blocked.
     pub shown: i64,
-    /// Bytes that wait for this peer.
+    /// Bytes waiting for credit from this peer.
     pub waiting: u64,
-    /// Bytes received from the peer and not consumed.
+    /// Bytes received from the peer and not yet consumed.
     pub unconsumed: u64,
     /// Bytes consumed and not yet granted back.
     pub ungranted: u64,
-    /// The most there can be.
+    /// The maximum credit, in bytes.
     pub max: u64,
 }
 
-/// State of a window of the reliable protocols.
+/// The state of one window of a reliable protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Window {
-    /// The other member.
+    /// The sender, or the destination of a unicast send window.
     pub peer: Address,
-    /// `multicast`, `unicast send` or `unicast receive`.
+    /// The kind of window: `multicast`, `unicast send` or `unicast receive`.
     pub kind: &'static str,
-    /// Everything up to here is gone.
+    /// The highest purged seqno.
     pub low: i64,
-    /// Everything up to here is delivered, or acknowledged.
+    /// The highest delivered seqno, or the highest acknowledged one in a send window.
     pub delivered: i64,
-    /// The highest number received, or sent.
+    /// The highest received seqno, or the highest sent one in a send window.
     pub received: i64,
-    /// Payload bytes held.
+    /// Payload bytes stored in the window.
     pub bytes: u64,
-    /// Messages held.
+    /// Messages stored in the window.
     pub messages: u64,
 }
 

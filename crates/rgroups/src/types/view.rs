@@ -1,21 +1,22 @@
-//! Who is in the group, and what changed.
+//! Group membership and its changes.
 
 use crate::Address;
 use rgroups_core as core;
 use std::fmt;
 use std::sync::Arc;
 
-/// The name of a view.
+/// The identifier of a view (JGroups `ViewId`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ViewId {
-    /// The coordinator that created it.
+    /// The coordinator that created the view.
     pub creator: Address,
-    /// A number that grows.
+    /// The view number, which increases with each view.
     pub id: u64,
 }
 
-/// A view: the members of the group, in the same order at all of them. The first one is the
-/// coordinator. Cheap to clone.
+/// The members of the group, in the same order at every member (JGroups `View` and `MergeView`).
+///
+/// The first member is the coordinator. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     id: ViewId,
@@ -32,43 +33,43 @@ impl View {
         }
     }
 
-    /// The id.
+    /// Returns the view's identifier.
     #[must_use]
     pub fn id(&self) -> ViewId {
         self.id
     }
 
-    /// The members, coordinator first. Never empty.
+    /// Returns the members, coordinator first. The slice is never empty.
     #[must_use]
     pub fn members(&self) -> &[Address] {
         &self.members
     }
 
-    /// The first member.
+    /// Returns the coordinator, which is the first member.
     #[must_use]
     pub fn coordinator(&self) -> Address {
         self.members[0]
     }
 
-    /// Whether `member` is in the view.
+    /// Returns `true` if `member` is in the view.
     #[must_use]
     pub fn contains(&self, member: Address) -> bool {
         self.members.contains(&member)
     }
 
-    /// Whether this view joined groups that had lived apart.
+    /// Returns `true` if this view merged partitions.
     #[must_use]
     pub fn is_merge(&self) -> bool {
         !self.merged_from.is_empty()
     }
 
-    /// The views that were joined, when [`View::is_merge`].
+    /// Returns the views that were merged. Empty unless [`View::is_merge`] is `true`.
     #[must_use]
     pub fn subgroups(&self) -> &[View] {
         &self.merged_from
     }
 
-    /// Who came and who went, going from `self` to `next`.
+    /// Returns the members that joined and left between `self` and `next`.
     #[must_use]
     pub fn diff(&self, next: &View) -> ViewDiff {
         let missing_in = |a: &View, b: &View| {
@@ -84,15 +85,15 @@ impl From<core::ViewId> for ViewId {
     }
 }
 
-/// `[creator|number]`.
+/// Formats the identifier as `[creator|id]`.
 impl fmt::Display for ViewId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}|{}]", self.creator, self.id)
     }
 }
 
-/// As JGroups prints it: `[A|2] (3) [A, B, C]`, with short addresses; with logical names through
-/// [`Channel::describe`](crate::Channel::describe).
+/// Formats the view like JGroups, as `[A|2] (3) [A, B, C]`, with short addresses. Use
+/// [`Channel::describe`](crate::Channel::describe) for logical names.
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&describe(self, |a| a.to_string()))
@@ -118,9 +119,9 @@ pub(crate) fn describe(v: &View, name: impl Fn(Address) -> String) -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ViewDiff {
-    /// Who is new.
+    /// The members that are only in the newer view.
     pub joined: Vec<Address>,
-    /// Who is gone.
+    /// The members that are only in the older view.
     pub left: Vec<Address>,
 }
 
@@ -134,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn a_diff_names_who_came_and_who_went() {
+    fn diff_lists_joined_and_left_members() {
         let d = view(1, &[1, 2]).diff(&view(2, &[2, 3]));
         assert_eq!(d.joined, [Address::from_bits(3)]);
         assert_eq!(d.left, [Address::from_bits(1)]);
     }
 
     #[test]
-    fn a_view_is_described_as_jgroups_prints_it() {
+    fn view_is_formatted_like_jgroups() {
         let text = describe(&view(2, &[1, 2]), |a| format!("m{}", a.to_bits()));
         assert_eq!(text, "[m1|2] (2) [m1, m2]");
     }

@@ -1,4 +1,5 @@
-//! What `send` has accepted is not dropped: not by a close that follows at once, nor for want of room.
+//! A message that `send` has accepted is not dropped, either by an immediate close or for lack of
+//! capacity.
 
 use crate::common;
 
@@ -9,11 +10,11 @@ use rgroups::{
 };
 use std::time::Duration;
 
-/// How many messages come before the view in which it is alone.
-fn before_the_leave(m: &mut Member) -> u32 {
+/// Counts the messages that `m` receives before the next view, which removes the sender.
+fn count_messages_until_view(m: &mut Member) -> u32 {
     let mut count = 0;
     loop {
-        match next(&mut m.events, common::PATIENCE).expect("the view comes") {
+        match next(&mut m.events, common::TIMEOUT).expect("the view arrives") {
             Event::Message(_) => count += 1,
             Event::View(_) => return count,
             _ => {}
@@ -21,20 +22,21 @@ fn before_the_leave(m: &mut Member) -> u32 {
     }
 }
 
-fn cut_off(m: &Member) {
-    let places = block_on(m.ch.inspect()).expect("open").physical;
-    m.ch.admin().block(places.into_iter().filter(|(a, _)| *a != m.ch.address()).map(|(_, at)| at));
+fn isolate(m: &Member) {
+    let physical_addrs = block_on(m.ch.inspect()).expect("open").physical;
+    m.ch.admin()
+        .block(physical_addrs.into_iter().filter(|(a, _)| *a != m.ch.address()).map(|(_, at)| at));
 }
 
 fn sends_and_closes(config: impl Fn() -> Config) {
     for (count, size) in [(10_000, 64), (1_500, 1_000), (1, 10_000_000)] {
         for (leaver, to_all) in [(0, true), (1, true), (1, false)] {
             let mut members = cluster(&config(), 2);
-            let (Member { ch, mut events }, mut stays) =
+            let (Member { ch, mut events }, mut survivor) =
                 (members.remove(leaver), members.remove(0));
-            let to = stays.ch.address();
+            let to = survivor.ch.address();
             std::thread::spawn(move || while block_on(events.next()).is_some() {});
-            let reader = std::thread::spawn(move || before_the_leave(&mut stays));
+            let reader = std::thread::spawn(move || count_messages_until_view(&mut survivor));
             for payload in (0..count).map(|n| numbered(n, size)) {
                 let m = if to_all {
                     Message::multicast(payload)
@@ -44,38 +46,38 @@ fn sends_and_closes(config: impl Fn() -> Config) {
                 block_on(ch.send(m)).expect("accepted");
             }
             let closed = block_on(ch.close());
-            let got = reader.join().expect("it reads");
+            let got = reader.join().expect("the reader finishes");
             assert_eq!(
                 (closed, got),
                 (Ok(()), count),
-                "{size} bytes of {leaver}, to all: {to_all}"
+                "{size} bytes from member {leaver}, multicast: {to_all}"
             );
         }
     }
 }
 
 #[test]
-fn a_close_sends_what_was_accepted() {
+fn close_delivers_accepted_messages() {
     sends_and_closes(|| config(Kind::Tcp));
     sends_and_closes(|| config(Kind::Udp));
 }
 
 #[test]
-fn a_close_sends_what_was_accepted_in_total_order() {
+fn close_delivers_accepted_messages_in_total_order() {
     sends_and_closes(|| config(Kind::Tcp).with_total_order().expect("valid"));
 }
 
 #[test]
-fn a_close_names_who_has_not_got_the_last_message() {
+fn close_names_members_missing_the_last_message() {
     let members = cluster(&config(Kind::InProcess), 2);
-    cut_off(&members[0]);
+    isolate(&members[0]);
     block_on(members[0].ch.send(Message::multicast("last"))).expect("accepted");
     let closed = block_on(members[0].ch.clone().close());
     assert_eq!(closed, Err(CloseError::Undelivered { blocked_on: "B".into() }));
 }
 
 #[test]
-fn a_message_that_no_credit_could_carry_is_refused_in_total_order_too() {
+fn message_above_max_credits_is_refused_in_total_order() {
     let small = config(Kind::InProcess).set("MFC", "max_credits", "20000");
     let members = cluster(&small.and_then(Config::with_total_order).expect("valid"), 1);
     let sent = block_on(members[0].ch.send(Message::multicast(vec![0; 50_000])));
@@ -83,11 +85,11 @@ fn a_message_that_no_credit_could_carry_is_refused_in_total_order_too() {
 }
 
 #[test]
-fn nothing_more_is_accepted_while_too_much_is_not_stable() {
+fn sends_are_refused_above_the_unstable_limit() {
     for flags in [Flags::empty(), Flags::NO_FC] {
         let config = config(Kind::InProcess).set("NAKACK2", "own_limit", "100000");
         let members = cluster(&config.expect("valid"), 2);
-        cut_off(&members[0]);
+        isolate(&members[0]);
         let accepted = (0..100).take_while(|_| {
             std::thread::sleep(Duration::from_millis(5));
             members[0].ch.try_send(Message::multicast(vec![0; 30_000]).with_flags(flags)).is_ok()
@@ -97,7 +99,7 @@ fn nothing_more_is_accepted_while_too_much_is_not_stable() {
 }
 
 #[test]
-fn an_idle_group_in_total_order_takes_any_size_without_waiting() {
+fn idle_total_order_group_accepts_any_size_at_once() {
     for size in [1_000_000, 3_000_000, 9_000_000] {
         let mut members = cluster(&config(Kind::InProcess).with_total_order().expect("valid"), 2);
         members[1].ch.try_send(Message::multicast(vec![0; size])).expect("accepted");
@@ -105,9 +107,9 @@ fn an_idle_group_in_total_order_takes_any_size_without_waiting() {
     }
 }
 
-/// There are 8,192 numbers for them.
+/// RSVP allows only 8,192 outstanding request ids.
 #[test]
-fn more_messages_that_ask_for_acknowledgements_than_there_are_numbers_all_arrive() {
+fn exhausting_rsvp_ids_loses_no_message() {
     const COUNT: u32 = 20_000;
     let mut members = cluster(&config(Kind::InProcess), 2);
     let (ch, to) = (members[0].ch.clone(), members[1].ch.address());
@@ -121,25 +123,25 @@ fn more_messages_that_ask_for_acknowledgements_than_there_are_numbers_all_arrive
     for n in 0..COUNT {
         assert_eq!(common::number(&common::message(&mut members[1])).1, n);
     }
-    sender.join().expect("it ends");
+    sender.join().expect("the thread finishes");
 }
 
 #[test]
-fn flags_do_not_hide_that_a_message_was_not_acknowledged() {
-    let impatient = config(Kind::InProcess).set("RSVP", "timeout", "200").expect("valid");
-    let members = cluster(&impatient, 2);
-    let (ch, deaf) = (&members[0].ch, members[1].ch.address());
+fn rsvp_flags_do_not_hide_missing_acknowledgements() {
+    let short_timeout = config(Kind::InProcess).set("RSVP", "timeout", "200").expect("valid");
+    let members = cluster(&short_timeout, 2);
+    let (ch, non_reader) = (&members[0].ch, members[1].ch.address());
     let flagged = |flags| Message::multicast("x").with_flags(flags);
     let sent = block_on(ch.send(flagged(Flags::RSVP)));
-    assert_eq!(sent, Err(SendError::Unacknowledged { by: vec![deaf] }));
+    assert_eq!(sent, Err(SendError::Unacknowledged { by: vec![non_reader] }));
     let sync = AckOptions { timeout: Some(Duration::from_millis(200)), ..AckOptions::default() };
     let outcome = block_on(ch.send_and_wait(flagged(Flags::RSVP_NB), sync)).expect("sent");
-    assert_eq!(outcome.missing, [deaf]);
+    assert_eq!(outcome.missing, [non_reader]);
 }
 
 /// Only a stack without flow control lets an rgroups sender exceed the limit.
 #[test]
-fn what_is_dropped_over_the_inbound_limit_is_reported_at_both_ends() {
+fn inbound_limit_drops_are_reported_at_both_ends() {
     // 40 MB, twice what the receiver reserves for one sender.
     const COUNT: u64 = 800;
     let config = Config::from_plan(config(Kind::InProcess).plan().clone().without("UFC"));
@@ -156,7 +158,7 @@ fn what_is_dropped_over_the_inbound_limit_is_reported_at_both_ends() {
     }
     let (mut read, mut dropped) = (0, 0);
     while read + dropped < COUNT {
-        match next(&mut events, common::PATIENCE).expect("every message is accounted for") {
+        match next(&mut events, common::TIMEOUT).expect("every message is accounted for") {
             Event::Message(_) => read += 1,
             Event::MessagesDropped { from, count } if from == ch.address() => dropped += count,
             _ => {}
@@ -169,7 +171,7 @@ fn what_is_dropped_over_the_inbound_limit_is_reported_at_both_ends() {
     while !waiter.is_finished() {
         next(&mut events, Duration::from_millis(5));
     }
-    assert_eq!(waiter.join().expect("it ends").expect("sent").failed, [to]);
+    assert_eq!(waiter.join().expect("the thread finishes").expect("sent").failed, [to]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use common::{Kind, Member, PATIENCE, await_view, cluster, config, join, message, numbered};
+use common::{Kind, Member, TIMEOUT, await_view, cluster, config, join, message, numbered};
 use rgroups::{
     AckOptions, Address, Channel, Config, Event, Events, Flags, Message, Receiver, SendError,
     SyncOutcome, block_on,
@@ -12,12 +12,12 @@ use std::thread;
 use std::time::Duration;
 
 fn send_and_wait(ch: &Channel, message: Message) -> SyncOutcome {
-    let sync = AckOptions { timeout: Some(PATIENCE), ..AckOptions::default() };
+    let sync = AckOptions { timeout: Some(TIMEOUT), ..AckOptions::default() };
     block_on(ch.send_and_wait(message, sync)).expect("sent")
 }
 
 fn flush(ch: &Channel) -> SyncOutcome {
-    block_on(ch.flush(Some(PATIENCE))).expect("open")
+    block_on(ch.flush(Some(TIMEOUT))).expect("open")
 }
 
 /// Panics on the message "poison" and forwards the text of all others.
@@ -31,7 +31,7 @@ impl Receiver for Fragile {
     }
 }
 
-/// A sender, a member with a [`Fragile`] receiver, and the texts that it handled.
+/// Returns a sender, a member with a [`Fragile`] receiver, and the texts that it handled.
 fn with_fragile_receiver(config: Config) -> (Member, Channel, mpsc::Receiver<String>) {
     let mut a = join(&config, "A");
     let (tx, handled) = mpsc::channel();
@@ -71,7 +71,7 @@ fn a_failure_is_reported_by_the_next_flush() {
     assert!(flush(&a.ch).is_success());
 }
 
-/// A sender, and the channel and events of a second member.
+/// Returns a sender, and the channel and events of a second member.
 fn pair() -> (Member, Channel, Events) {
     let mut members = cluster(&config(Kind::InProcess), 2);
     let Member { ch, events } = members.remove(1);
@@ -132,7 +132,7 @@ fn a_member_that_ignores_messages_gets_views_and_is_not_acknowledged() {
 
 /// Waits until `ch` has received `count` messages, read or not.
 fn await_received(ch: &Channel, count: u64) {
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     while ch.stats().msgs_received < count {
         assert!(std::time::Instant::now() < deadline, "the messages arrive");
         thread::sleep(Duration::from_millis(2));
@@ -153,8 +153,8 @@ fn messages_that_a_reader_leaves_unread_are_reported_as_failed() {
     assert_eq!(send_and_wait(&a.ch, Message::multicast("x")).failed, [b.address()]);
 }
 
-/// Runs `send` to a member that leaves without reading the message.
-fn to_a_leaver<T: Send + 'static>(send: fn(Channel, Address) -> T) -> (T, Address) {
+/// Runs `send` against a member that leaves without reading the message.
+fn send_to_leaving_member<T: Send + 'static>(send: fn(Channel, Address) -> T) -> (T, Address) {
     let (a, b, _events) = pair();
     let (ch, to) = (a.ch.clone(), b.address());
     let sender = thread::spawn(move || send(ch, to));
@@ -165,15 +165,17 @@ fn to_a_leaver<T: Send + 'static>(send: fn(Channel, Address) -> T) -> (T, Addres
 
 #[test]
 fn a_send_whose_only_target_left_is_not_a_success() {
-    let (outcome, to) = to_a_leaver(|ch, to| send_and_wait(&ch, Message::unicast(to, "x")));
+    let (outcome, to) =
+        send_to_leaving_member(|ch, to| send_and_wait(&ch, Message::unicast(to, "x")));
     assert_eq!(outcome.left, [to]);
     assert!(outcome.is_complete() && !outcome.is_success());
 }
 
 #[test]
 fn a_send_with_the_rsvp_flag_fails_if_its_only_target_left() {
-    let (sent, to) =
-        to_a_leaver(|ch, to| block_on(ch.send(Message::unicast(to, "x").with_flags(Flags::RSVP))));
+    let (sent, to) = send_to_leaving_member(|ch, to| {
+        block_on(ch.send(Message::unicast(to, "x").with_flags(Flags::RSVP)))
+    });
     assert_eq!(sent, Err(SendError::Unacknowledged { by: vec![to] }));
 }
 
@@ -238,8 +240,8 @@ fn no_fc_messages_are_not_dropped_with_very_large_credits() {
     }
 }
 
-/// The driver submits about 1 MB in each turn, so most of these are still in its queue when the
-/// flush asks the member what it has sent.
+/// The driver submits about 1 MB per turn, so most of these messages are still in the command queue
+/// when the flush request arrives.
 #[test]
 fn a_flush_covers_messages_that_the_driver_has_not_submitted_yet() {
     const COUNT: u32 = 3_800;

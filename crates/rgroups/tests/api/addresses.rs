@@ -1,4 +1,5 @@
-//! Which addresses members use: IPv6, one version of IP in a group, discovery on a group of its own.
+//! Address selection: IPv6, a single IP version per group, and discovery on a separate multicast
+//! group (MPING).
 
 use crate::common;
 
@@ -8,7 +9,7 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::discovery::TcpPingConfig;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-/// Whether this machine has an IPv6 loopback address; says so if it has none.
+/// Returns whether the host has an IPv6 loopback address. Prints a skip notice if not.
 fn has_ipv6() -> bool {
     let has = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     if !has {
@@ -17,8 +18,8 @@ fn has_ipv6() -> bool {
     has
 }
 
-/// Everybody hears one, and one hears another.
-fn talk(members: &mut [Member]) {
+/// Checks that a multicast reaches all members and that a unicast reaches its destination.
+fn exchange_messages(members: &mut [Member]) {
     block_on(members[0].ch.send(Message::multicast("hello"))).expect("sent");
     for m in &mut *members {
         assert_eq!(message(m).text(), Some("hello"));
@@ -28,9 +29,9 @@ fn talk(members: &mut [Member]) {
     assert_eq!(message(&mut members[0]).text(), Some("you"));
 }
 
-/// An address of this machine from which multicasts of IPv6 reach others; says so if there is none.
-/// Loopback alone is not enough on most systems.
-fn ipv6_multicaster() -> Option<IpAddr> {
+/// Returns a local address that can send IPv6 multicasts, or prints a skip notice. On most systems
+/// the loopback interface cannot.
+fn ipv6_multicast_source() -> Option<IpAddr> {
     let addresses = interfaces().into_iter().map(|i| i.ip).filter(IpAddr::is_ipv6);
     let found = addresses.rev().find(|ip| {
         let config = config(Kind::Udp).set("UDP", "bind_addr", &ip.to_string()).expect("valid");
@@ -41,23 +42,23 @@ fn ipv6_multicaster() -> Option<IpAddr> {
         block_on(ch.close()).is_ok()
     });
     if found.is_none() {
-        println!("skipped: no interface of this machine has a way for IPv6 multicasts");
+        println!("skipped: no interface of this machine has a route for IPv6 multicasts");
     }
     found
 }
 
 #[test]
-fn members_of_udp_meet_over_ipv6() {
-    let Some(ip) = ipv6_multicaster() else { return };
+fn udp_group_forms_over_ipv6() {
+    let Some(ip) = ipv6_multicast_source() else { return };
     let config = config(Kind::Udp).set("UDP", "bind_addr", &ip.to_string()).expect("an address");
     let mut members = cluster(&config, 3);
     let inspection = block_on(members[0].ch.inspect()).expect("open");
     assert!(inspection.physical.iter().all(|(_, at)| at.ip() == ip), "{inspection:?}");
-    talk(&mut members);
+    exchange_messages(&mut members);
 }
 
 #[test]
-fn members_of_udp_without_multicast_meet_over_the_loopback_of_ipv6() {
+fn unicast_udp_group_forms_over_ipv6_loopback() {
     if !has_ipv6() {
         return;
     }
@@ -78,35 +79,35 @@ fn members_of_udp_without_multicast_meet_over_the_loopback_of_ipv6() {
         .and_then(|c| c.set("NAKACK2", "use_mcast_xmit", "false"))
         .and_then(|c| c.set("TCPPING", "join_wait", "500ms"))
         .expect("valid");
-    talk(&mut cluster(&config, 3));
+    exchange_messages(&mut cluster(&config, 3));
 }
 
 #[test]
-fn a_member_that_can_multicast_to_nobody_is_told() {
+fn connect_fails_without_a_multicast_route() {
     let own = IpAddr::from(Ipv6Addr::LOCALHOST);
-    if !has_ipv6() || ipv6_multicaster() == Some(own) {
+    if !has_ipv6() || ipv6_multicast_source() == Some(own) {
         return;
     }
     let config = config(Kind::Udp).set("UDP", "bind_addr", "::1").expect("an address");
-    let e = block_on(Channel::builder(config).connect("test")).expect_err("no way out");
+    let e = block_on(Channel::builder(config).connect("test")).expect_err("no multicast route");
     assert!(e.to_string().contains("multicast [ff0e::8:8:8]"), "{e}");
     assert!(e.hint().is_some_and(|h| h.contains("IP multicast is not available")), "{e:?}");
 }
 
 #[test]
-fn members_of_tcp_meet_over_ipv6() {
+fn tcp_group_forms_over_ipv6() {
     if !has_ipv6() {
         return;
     }
     let free = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).and_then(|l| l.local_addr());
     let first: SocketAddr = free.expect("a free port");
-    // The initial host says that loopback means that of IPv6.
+    // The IPv6 initial host makes `LOOPBACK` resolve to `::1`.
     let config = Config::tcp([first.into()])
         .set("TCP", "bind_addr", "LOOPBACK")
         .and_then(|c| c.set("TCP", "bind_port", &first.port().to_string()))
         .expect("valid");
     let mut members = cluster(&config, 3);
-    talk(&mut members);
+    exchange_messages(&mut members);
     members.remove(0).ch.kill();
     for m in &mut members {
         await_view(m, |v| v.members().len() == 2);
@@ -114,7 +115,7 @@ fn members_of_tcp_meet_over_ipv6() {
 }
 
 #[test]
-fn a_group_does_not_mix_versions_of_ip() {
+fn mixed_ip_versions_are_refused() {
     let refused = |c: Config| match block_on(Channel::builder(c).connect("test")) {
         Err(e @ ConnectError::Config(_)) => e.to_string(),
         Err(e) => panic!("{e}"),
@@ -125,26 +126,26 @@ fn a_group_does_not_mix_versions_of_ip() {
     assert!(text.contains("UDP.bind_addr=127.0.0.1 and UDP.mcast_addr=ff0e::8:8:8"), "{text}");
     let hosts: Vec<SocketAddr> =
         ["[::1]:7800", "127.0.0.1:7800"].iter().filter_map(|h| h.parse().ok()).collect();
-    for (rule, stranger) in [("127.0.0.1", "::1"), ("::1", "127.0.0.1")] {
+    for (rule, mismatched) in [("127.0.0.1", "::1"), ("::1", "127.0.0.1")] {
         let c = Config::tcp(hosts.iter().copied().map(Into::into))
             .set("TCP", "bind_addr", rule)
             .expect("an address");
         let text = refused(c);
-        assert!(text.contains(&format!("TCPPING.initial_hosts={stranger}")), "{text}");
+        assert!(text.contains(&format!("TCPPING.initial_hosts={mismatched}")), "{text}");
     }
 }
 
 #[test]
-fn an_address_that_the_host_does_not_have_is_answered_with_those_that_it_has() {
-    let asked = |rule: &str| {
+fn bind_error_lists_the_local_addresses() {
+    let bind_error = |rule: &str| {
         let c = config(Kind::Udp).set("UDP", "bind_addr", rule).expect("a rule");
         block_on(Channel::builder(c).connect("test")).expect_err("cannot be bound")
     };
-    let literal = asked("203.0.113.7");
+    let literal = bind_error("203.0.113.7");
     assert_eq!(literal.code(), "RG0201");
-    let hint = literal.hint().expect("there is something to try");
+    let hint = literal.hint().expect("a hint");
     assert!(hint.contains("127.0.0.1") && hint.contains("match-interface:"), "{hint}");
-    let rule = asked("custom:com.acme.Finder, match-interface:no-such.*");
+    let rule = bind_error("custom:com.acme.Finder, match-interface:no-such.*");
     let text = rule.to_string();
     assert_eq!(rule.code(), "RG0201");
     assert!(text.contains("custom:com.acme.Finder: the Java class"), "{text}");
@@ -152,14 +153,14 @@ fn an_address_that_the_host_does_not_have_is_answered_with_those_that_it_has() {
 }
 
 #[test]
-fn a_configuration_tells_its_address_and_the_reason() {
+fn bind_choice_reports_address_and_rule() {
     let c = config(Kind::Tcp).set("TCP", "bind_addr", "match-interface:no-such,LOOPBACK");
     let choice = c.expect("a rule").bind_choice().expect("found").expect("TCP has an address");
     assert!(choice.to_string().ends_with("127.0.0.1 (rule 2 of 2: LOOPBACK)"), "{choice}");
-    assert_eq!(config(Kind::InProcess).bind_choice().expect("none is needed"), None);
+    assert_eq!(config(Kind::InProcess).bind_choice().expect("no address is needed"), None);
 }
 
-/// The stack of TCP whose members find each other by multicast.
+/// Returns a TCP stack with multicast discovery, bound to `address`.
 fn mping(address: &str) -> Config {
     let port = 30_000 + std::process::id() % 10_000;
     Config::from_plan(StackPlan::tcp_mping())
@@ -172,13 +173,13 @@ fn mping(address: &str) -> Config {
 }
 
 #[test]
-fn members_of_tcp_find_each_other_by_multicast() {
-    talk(&mut cluster(&mping("127.0.0.1"), 3));
+fn mping_discovers_tcp_members() {
+    exchange_messages(&mut cluster(&mping("127.0.0.1"), 3));
 }
 
 #[test]
-fn members_of_tcp_find_each_other_by_multicast_of_ipv6() {
-    if let Some(ip) = ipv6_multicaster() {
-        talk(&mut cluster(&mping(&ip.to_string()), 2));
+fn mping_discovers_tcp_members_over_ipv6() {
+    if let Some(ip) = ipv6_multicast_source() {
+        exchange_messages(&mut cluster(&mping(&ip.to_string()), 2));
     }
 }

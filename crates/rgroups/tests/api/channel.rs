@@ -1,9 +1,9 @@
-//! What a channel promises, on every transport.
+//! Channel guarantees, tested on every transport.
 
 use crate::common;
 
 use common::{
-    Kind, Member, PATIENCE, await_view, cluster, config, join, message, next, numbered, numbers,
+    Kind, Member, TIMEOUT, await_view, cluster, config, join, message, next, numbered, numbers,
 };
 use rgroups::{AckOptions, Event, Flags, Message, SendError, SyncEnd, TrySendError, block_on};
 use std::future::Future;
@@ -13,11 +13,11 @@ use std::task::{Context, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-fn three_members_hear_each_other_in_order(kind: Kind) {
+fn multicasts_arrive_in_fifo_order(kind: Kind) {
     let mut members = cluster(&config(kind), 3);
     let addresses: Vec<_> = members.iter().map(|m| m.ch.address()).collect();
     for m in &members {
-        assert_eq!(m.ch.view().members(), addresses, "in the order of joining");
+        assert_eq!(m.ch.view().members(), addresses, "in join order");
         block_on(m.ch.names_known(&m.ch.view()));
         assert_eq!(m.ch.name_of(addresses[1]).as_deref(), Some("B"));
     }
@@ -30,9 +30,9 @@ fn three_members_hear_each_other_in_order(kind: Kind) {
         });
     }
     for m in &mut members {
-        let heard = numbers(m, 1500);
+        let received = numbers(m, 1500);
         for a in &addresses {
-            let of_a: Vec<u32> = heard.iter().filter(|(s, _)| s == a).map(|(_, n)| *n).collect();
+            let of_a: Vec<u32> = received.iter().filter(|(s, _)| s == a).map(|(_, n)| *n).collect();
             assert_eq!(of_a, (0..500).collect::<Vec<_>>());
         }
     }
@@ -46,32 +46,32 @@ fn a_unicast_reaches_only_its_destination(kind: Kind) {
         block_on(members[0].ch.send(m)).expect("sent");
     }
     block_on(members[0].ch.send(Message::multicast("to all"))).expect("sent");
-    let mut heard = Vec::new();
-    while heard.len() < 101 {
+    let mut received = Vec::new();
+    while received.len() < 101 {
         let m = message(&mut members[2]);
         if m.dest().is_some() {
             assert_eq!(m.dest(), Some(to));
-            assert_eq!(common::number(&m).1 as usize, heard.iter().filter(|d| **d).count());
+            assert_eq!(common::number(&m).1 as usize, received.iter().filter(|d| **d).count());
         }
-        heard.push(m.dest().is_some());
+        received.push(m.dest().is_some());
     }
     assert_eq!(message(&mut members[1]).text(), Some("to all"));
 }
 
-fn a_member_that_leaves_is_gone_from_the_view(kind: Kind) {
+fn leaving_member_is_removed_from_the_view(kind: Kind) {
     let mut members = cluster(&config(kind), 3);
     let first = members.remove(0);
-    let gone = first.ch.address();
-    block_on(first.ch.close()).expect("the coordinator leaves in order");
+    let departed = first.ch.address();
+    block_on(first.ch.close()).expect("the coordinator leaves gracefully");
     for m in &mut members {
-        let v = await_view(m, |v| !v.contains(gone));
+        let v = await_view(m, |v| !v.contains(departed));
         assert_eq!(v.members().len(), 2);
     }
     block_on(members[0].ch.send(Message::multicast("still here"))).expect("sent");
     assert_eq!(message(&mut members[1]).text(), Some("still here"));
 }
 
-fn a_reader_that_stops_makes_senders_wait_and_loses_nothing(kind: Kind) {
+fn stalled_reader_blocks_senders_without_loss(kind: Kind) {
     const COUNT: u32 = 3000;
     let mut members = cluster(&config(kind), 2);
     let ch = members[0].ch.clone();
@@ -87,25 +87,26 @@ fn a_reader_that_stops_makes_senders_wait_and_loses_nothing(kind: Kind) {
     let sender = thread::spawn(move || {
         for n in 0..COUNT {
             block_on(ch.send(Message::multicast(numbered(n, 10_000)))).expect("sent");
-            progress.send(n).expect("somebody counts");
+            progress.send(n).expect("the test is running");
         }
     });
-    let mut so_far = 0;
+    let mut last_sent = 0;
     while let Ok(n) = sent.recv_timeout(Duration::from_millis(1500)) {
-        so_far = n;
+        last_sent = n;
     }
-    assert!(so_far > 10 && so_far < COUNT - 10, "blocked after {so_far}");
+    assert!(last_sent > 10 && last_sent < COUNT - 10, "blocked after {last_sent}");
     let held = members[0].ch.gauges();
     assert!(held.unconsumed_bytes < 8_000_000, "{held:?}");
-    let heard: Vec<u32> =
+    let received: Vec<u32> =
         numbers(&mut members[0], COUNT as usize).into_iter().map(|(_, n)| n).collect();
-    assert_eq!(heard, (0..COUNT).collect::<Vec<_>>());
+    assert_eq!(received, (0..COUNT).collect::<Vec<_>>());
     sender.join().expect("all sent");
-    assert_eq!(own.join().expect("all heard"), COUNT as usize);
+    assert_eq!(own.join().expect("all received"), COUNT as usize);
 }
 
-/// Each member reads one message and sends one, while two arrive: what is unread grows beyond the
-/// credit of 2 MB, which the overdraft of a member that waits in `send` allows, up to 4 MB.
+/// Each member reads one message for every one it sends, while two arrive. The unread backlog
+/// therefore exceeds the 2 MB credit, which the overdraft of a member blocked in `send` allows up
+/// to 4 MB.
 fn sending_from_the_receive_loop_does_not_hang(kind: Kind) {
     const EACH: usize = 64;
     let config = config(kind).set("MFC", "max_credits", "2M").expect("valid");
@@ -121,8 +122,8 @@ fn sending_from_the_receive_loop_does_not_hang(kind: Kind) {
                 block_on(m.ch.send(Message::multicast(numbered(n, 60_000)))).expect("sent");
             }
             numbers(&mut m, 2 * EACH - (EACH - 20));
-            done.send(()).expect("somebody waits");
-            // Stay until the other one is done as well.
+            done.send(()).expect("the test is running");
+            // Stay in the group until the other member has finished too.
             thread::sleep(Duration::from_secs(2));
         });
     }
@@ -152,20 +153,20 @@ fn a_message_of_100_mb_arrives(kind: Kind) {
     own.join().expect("ends with the channel");
 }
 
-fn a_pending_send_that_is_dropped_is_never_heard(kind: Kind) {
+fn cancelled_send_is_never_delivered(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
-    // Nobody reads: after a while a send waits.
+    // No member reads its events, so the credit eventually runs out.
     let mut sent = 0;
     loop {
         match members[0].ch.try_send(Message::multicast(numbered(sent, 50_000))) {
             Ok(()) => sent += 1,
             Err(TrySendError::NoCredits { message, .. }) => {
-                assert_eq!(message.len(), 50_000, "the message comes back");
+                assert_eq!(message.len(), 50_000, "the message is returned");
                 break;
             }
             Err(e) => panic!("{e}"),
         }
-        assert!(sent < 10_000, "nobody reads, so credit must end");
+        assert!(sent < 10_000, "credit must run out without readers");
     }
     let ch = members[0].ch.clone();
     {
@@ -180,13 +181,14 @@ fn a_pending_send_that_is_dropped_is_never_heard(kind: Kind) {
     let mut a = members.pop().expect("one");
     let own = thread::spawn(move || numbers(&mut a, sent as usize + 1).len());
     let last = thread::spawn(move || block_on(ch.send(Message::multicast(numbered(sent, 4)))));
-    let heard: Vec<u32> = numbers(&mut b, sent as usize + 1).into_iter().map(|(_, n)| n).collect();
-    assert_eq!(heard, (0..=sent).collect::<Vec<_>>());
+    let received: Vec<u32> =
+        numbers(&mut b, sent as usize + 1).into_iter().map(|(_, n)| n).collect();
+    assert_eq!(received, (0..=sent).collect::<Vec<_>>());
     last.join().expect("ends").expect("sent");
-    own.join().expect("heard too");
+    own.join().expect("all received");
 }
 
-fn a_synchronous_send_returns_when_all_have_consumed(kind: Kind) {
+fn synchronous_send_waits_for_consumption(kind: Kind) {
     let members = cluster(&config(kind), 3);
     let ch = members[0].ch.clone();
     let send = move |timeout| {
@@ -195,7 +197,7 @@ fn a_synchronous_send_returns_when_all_have_consumed(kind: Kind) {
     };
     let c = members[2].ch.address();
     let outcome = send(Duration::from_millis(700));
-    assert_eq!(outcome.end, SyncEnd::TimedOut, "nobody reads");
+    assert_eq!(outcome.end, SyncEnd::TimedOut, "no member is reading");
     assert!(outcome.missing.contains(&c));
     let stop = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = members
@@ -216,16 +218,16 @@ fn a_synchronous_send_returns_when_all_have_consumed(kind: Kind) {
     readers.into_iter().for_each(|r| r.join().expect("reads"));
 }
 
-/// Nobody hears of a refusal of what entered without an answer.
-fn a_message_to_somebody_outside_the_view_is_refused_every_time(kind: Kind) {
-    let stranger = join(&config(kind), "S").ch.address();
+/// The refusal would go unreported if the send were queued without awaiting a reply.
+fn unicast_to_non_member_is_always_refused(kind: Kind) {
+    let non_member = join(&config(kind), "S").ch.address();
     let mut members = cluster(&config(kind), 2);
-    let gone = members[1].ch.address();
-    block_on(members[0].ch.send(Message::unicast(gone, "welcome"))).expect("sent");
+    let departed = members[1].ch.address();
+    block_on(members[0].ch.send(Message::unicast(departed, "welcome"))).expect("sent");
     drop(members.pop());
     let m = &mut members[0];
-    await_view(m, |v| !v.contains(gone));
-    for to in [stranger, gone, stranger, gone] {
+    await_view(m, |v| !v.contains(departed));
+    for to in [non_member, departed, non_member, departed] {
         let refused = Err(SendError::NotMember(to));
         for flags in [Flags::empty(), Flags::NO_FC] {
             let message = || Message::unicast(to, "who is there?").with_flags(flags);
@@ -238,15 +240,15 @@ fn a_message_to_somebody_outside_the_view_is_refused_every_time(kind: Kind) {
     }
 }
 
-/// A send that waits because the member is behind keeps its place in the order of submission.
+/// A send that waits for a lagging driver keeps its position in the submission order.
 #[test]
-fn a_send_that_waits_for_the_driver_is_not_overtaken() {
+fn send_waiting_for_the_driver_is_not_overtaken() {
     let builder = rgroups::Channel::builder(config(Kind::InProcess)).name("A");
     let (mut pump, mut events) = builder.connect_pumped("test").expect("prepared");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let ch = loop {
         pump.pump(Duration::from_millis(5));
-        assert!(Instant::now() < end, "it joins");
+        assert!(Instant::now() < end, "joins");
         if let Some(ch) = pump.channel() {
             break ch;
         }
@@ -256,28 +258,28 @@ fn a_send_that_waits_for_the_driver_is_not_overtaken() {
     while ch.try_send(exempt(n, 500_000)).is_ok() {
         n += 1;
     }
-    let mut waits = Box::pin(ch.send(exempt(n, 10)));
+    let mut waiting_send = Box::pin(ch.send(exempt(n, 10)));
     let mut cx = Context::from_waker(Waker::noop());
-    assert!(waits.as_mut().poll(&mut cx).is_pending());
+    assert!(waiting_send.as_mut().poll(&mut cx).is_pending());
     while ch.try_send(exempt(n + 1, 10)).is_err() {
         assert!(pump.pump(Duration::ZERO));
     }
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let mut pending = true;
-    while heard.len() < n as usize + 2 {
-        assert!(Instant::now() < end, "{heard:?}");
-        pending = pending && waits.as_mut().poll(&mut cx).is_pending();
+    while received.len() < n as usize + 2 {
+        assert!(Instant::now() < end, "{received:?}");
+        pending = pending && waiting_send.as_mut().poll(&mut cx).is_pending();
         pump.pump(Duration::from_millis(1));
         while let Some(ev) = events.try_next() {
             if let Event::Message(m) = ev {
-                heard.push(common::number(&m).1);
+                received.push(common::number(&m).1);
             }
         }
     }
-    assert_eq!(heard, (0..n + 2).collect::<Vec<_>>());
+    assert_eq!(received, (0..n + 2).collect::<Vec<_>>());
 }
 
-fn a_closed_channel_refuses_and_ends_its_events(kind: Kind) {
+fn closed_channel_refuses_sends_and_ends_events(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
     let Member { ch, mut events } = members.remove(0);
     let other = ch.clone();
@@ -290,26 +292,26 @@ fn a_closed_channel_refuses_and_ends_its_events(kind: Kind) {
     views.latest();
     assert_eq!(block_on(views.changed()), None);
     assert_eq!(block_on(other.inspect()), None);
-    block_on(other.close()).expect("closing twice is no error");
+    block_on(other.close()).expect("close is idempotent");
 }
 
 fn dropping_all_handles_leaves(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
     let a = members.remove(0);
-    let gone = a.ch.address();
+    let departed = a.ch.address();
     drop(a);
-    await_view(&mut members[0], |v| !v.contains(gone));
+    await_view(&mut members[0], |v| !v.contains(departed));
 }
 
-fn a_killed_member_is_found_out(kind: Kind) {
+fn killed_member_is_excluded(kind: Kind) {
     let mut members = cluster(&config(kind), 3);
-    let gone = members[1].ch.address();
+    let departed = members[1].ch.address();
     members[1].ch.kill();
-    await_view(&mut members[0], |v| !v.contains(gone));
-    await_view(&mut members[2], |v| !v.contains(gone));
+    await_view(&mut members[0], |v| !v.contains(departed));
+    await_view(&mut members[2], |v| !v.contains(departed));
 }
 
-fn an_unread_exempt_flood_is_bounded(kind: Kind) {
+fn unread_unreliable_flood_is_bounded(kind: Kind) {
     let config = config(kind);
     let a = join(&config, "A");
     let limit = 1_000_000;
@@ -324,7 +326,7 @@ fn an_unread_exempt_flood_is_bounded(kind: Kind) {
         }
         ch
     });
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while b.stats().dropped_over_inbound_limit == 0 {
         assert!(Instant::now() < end, "{:?}", b.gauges());
         thread::sleep(Duration::from_millis(5));
@@ -333,7 +335,7 @@ fn an_unread_exempt_flood_is_bounded(kind: Kind) {
     drop(drained.join());
 }
 
-fn an_own_multicast_can_be_left_out(kind: Kind) {
+fn loopback_multicasts_can_be_discarded(kind: Kind) {
     let config = config(kind);
     let builder = rgroups::Channel::builder(config.clone()).name("A").discard_own_messages(true);
     let (ch, events) = block_on(builder.connect("test")).expect("joins");
@@ -341,7 +343,7 @@ fn an_own_multicast_can_be_left_out(kind: Kind) {
     let mut b = join(&config, "B");
     await_view(&mut a, |v| v.members().len() == 2);
     for n in 0..500 {
-        // More than all credit: also what is left out is consumed.
+        // Exceeds the total credit, so the discarded loopback messages must count as consumed.
         block_on(a.ch.send(Message::multicast(numbered(n, 20_000)))).expect("sent");
         assert_eq!(common::number(&message(&mut b)).1, n);
     }
@@ -362,44 +364,44 @@ macro_rules! suite {
 
 suite! {
     udp: super::Kind::Udp => [
-        three_members_hear_each_other_in_order,
+        multicasts_arrive_in_fifo_order,
         a_unicast_reaches_only_its_destination,
-        a_member_that_leaves_is_gone_from_the_view,
-        a_reader_that_stops_makes_senders_wait_and_loses_nothing,
+        leaving_member_is_removed_from_the_view,
+        stalled_reader_blocks_senders_without_loss,
         sending_from_the_receive_loop_does_not_hang,
         a_message_of_100_mb_arrives,
-        a_pending_send_that_is_dropped_is_never_heard,
-        a_synchronous_send_returns_when_all_have_consumed,
-        a_message_to_somebody_outside_the_view_is_refused_every_time,
-        a_closed_channel_refuses_and_ends_its_events,
-        a_killed_member_is_found_out,
+        cancelled_send_is_never_delivered,
+        synchronous_send_waits_for_consumption,
+        unicast_to_non_member_is_always_refused,
+        closed_channel_refuses_sends_and_ends_events,
+        killed_member_is_excluded,
     ];
     tcp: super::Kind::Tcp => [
-        three_members_hear_each_other_in_order,
+        multicasts_arrive_in_fifo_order,
         a_unicast_reaches_only_its_destination,
-        a_member_that_leaves_is_gone_from_the_view,
-        a_reader_that_stops_makes_senders_wait_and_loses_nothing,
+        leaving_member_is_removed_from_the_view,
+        stalled_reader_blocks_senders_without_loss,
         sending_from_the_receive_loop_does_not_hang,
         a_message_of_100_mb_arrives,
-        a_pending_send_that_is_dropped_is_never_heard,
-        a_synchronous_send_returns_when_all_have_consumed,
-        a_message_to_somebody_outside_the_view_is_refused_every_time,
-        a_closed_channel_refuses_and_ends_its_events,
-        a_killed_member_is_found_out,
+        cancelled_send_is_never_delivered,
+        synchronous_send_waits_for_consumption,
+        unicast_to_non_member_is_always_refused,
+        closed_channel_refuses_sends_and_ends_events,
+        killed_member_is_excluded,
     ];
     in_process: super::Kind::InProcess => [
-        three_members_hear_each_other_in_order,
+        multicasts_arrive_in_fifo_order,
         a_unicast_reaches_only_its_destination,
-        a_member_that_leaves_is_gone_from_the_view,
-        a_reader_that_stops_makes_senders_wait_and_loses_nothing,
+        leaving_member_is_removed_from_the_view,
+        stalled_reader_blocks_senders_without_loss,
         sending_from_the_receive_loop_does_not_hang,
         a_message_of_100_mb_arrives,
-        a_pending_send_that_is_dropped_is_never_heard,
-        a_synchronous_send_returns_when_all_have_consumed,
-        a_message_to_somebody_outside_the_view_is_refused_every_time,
-        a_closed_channel_refuses_and_ends_its_events,
+        cancelled_send_is_never_delivered,
+        synchronous_send_waits_for_consumption,
+        unicast_to_non_member_is_always_refused,
+        closed_channel_refuses_sends_and_ends_events,
         dropping_all_handles_leaves,
-        an_unread_exempt_flood_is_bounded,
-        an_own_multicast_can_be_left_out,
+        unread_unreliable_flood_is_bounded,
+        loopback_multicasts_can_be_discarded,
     ];
 }

@@ -1,5 +1,5 @@
-//! The codes of errors and warnings: the table is complete, and the page is the table.
-//! `RGROUPS_REWRITE=1` writes the page anew.
+//! Checks that the table of error and warning codes is complete and that `docs/reference/errors.md`
+//! matches it. `RGROUPS_REWRITE=1` regenerates the page.
 
 use rgroups::codes::ALL;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ fn sources(dir: &Path, all: &mut Vec<PathBuf>) {
     }
 }
 
-/// Everything in quotes that has the form of a code.
+/// Returns the codes (`RG` and four digits) that start a string literal in `text`.
 fn codes_in(text: &str) -> impl Iterator<Item = &str> {
     let code = |s: &&str| s.len() == 6 && s[2..].bytes().all(|b| b.is_ascii_digit());
     text.match_indices("\"RG").filter_map(|(at, _)| text.get(at + 1..at + 7)).filter(code)
@@ -29,10 +29,10 @@ fn codes_in(text: &str) -> impl Iterator<Item = &str> {
 
 fn page() -> String {
     let mut page = String::from(
-        "# Codes of errors and warnings\n\nA code keeps its meaning for ever. The third column has \
-         the number by which JGroups says the same.\nThis page is written from \
-         `crates/rgroups/src/codes.rs` by a test.\n\n| code | what happened | JGroups | what to try \
-         |\n|---|---|---|---|\n",
+        "# Error and warning codes\n\nThe meaning of a code never changes. The third column gives \
+         the equivalent JGroups code, if there is one.\n\nGenerated from \
+         `crates/rgroups/src/types/codes.rs` by\n`RGROUPS_REWRITE=1 cargo test -p rgroups --test \
+         api codes::`; do not edit.\n\n| Code | Meaning | JGroups | Remedy |\n|---|---|---|---|\n",
     );
     for c in ALL {
         let jgrp = c.jgrp.unwrap_or("");
@@ -42,7 +42,7 @@ fn page() -> String {
 }
 
 #[test]
-fn codes_are_in_order_and_each_has_one_meaning() {
+fn codes_are_sorted_and_unique() {
     assert!(ALL.windows(2).all(|pair| pair[0].code < pair[1].code));
 }
 
@@ -62,11 +62,11 @@ fn every_code_in_the_sources_is_in_the_table() {
 }
 
 #[test]
-fn the_page_is_the_table() {
+fn errors_page_is_up_to_date() {
     let file = root().join("docs/reference/errors.md");
     if std::env::var_os("RGROUPS_REWRITE").is_some() {
         std::fs::write(&file, page()).expect("written");
     }
-    let there = std::fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(there, page(), "run with RGROUPS_REWRITE=1");
+    let actual = std::fs::read_to_string(&file).unwrap_or_default();
+    assert_eq!(actual, page(), "run with RGROUPS_REWRITE=1");
 }

@@ -1,4 +1,4 @@
-//! Counters over sockets and in memory.
+//! Counters, over sockets and in process.
 
 use crate::common;
 
@@ -8,16 +8,16 @@ use std::thread;
 use std::time::Duration;
 
 fn counting(kind: Kind) -> rgroups::Config {
-    config(kind).on_top("COUNTER").expect("it fits there")
+    config(kind).on_top("COUNTER").expect("valid position")
 }
 
-fn count_together(members: &[Member], times: i64) {
+fn increment_concurrently(members: &[Member], times: i64) {
     thread::scope(|scope| {
         for m in members {
             scope.spawn(move || {
                 let c = m.ch.counter("sum");
                 for _ in 0..times {
-                    block_on(c.increment()).expect("it is done");
+                    block_on(c.increment()).expect("applied");
                 }
             });
         }
@@ -28,20 +28,20 @@ fn count_together(members: &[Member], times: i64) {
 }
 
 #[test]
-fn members_count_together_over_udp() {
-    count_together(&cluster(&counting(Kind::Udp), 3), 200);
+fn concurrent_increments_add_up_over_udp() {
+    increment_concurrently(&cluster(&counting(Kind::Udp), 3), 200);
 }
 
 #[test]
-fn members_count_together_over_tcp() {
-    count_together(&cluster(&counting(Kind::Tcp), 3), 200);
+fn concurrent_increments_add_up_over_tcp() {
+    increment_concurrently(&cluster(&counting(Kind::Tcp), 3), 200);
 }
 
 #[test]
-fn what_was_counted_outlives_the_coordinator() {
+fn counter_value_survives_a_killed_coordinator() {
     let members = cluster(&counting(Kind::InProcess), 3);
     for m in &members {
-        block_on(m.ch.counter("sum").add_and_get(5)).expect("it is done");
+        block_on(m.ch.counter("sum").add_and_get(5)).expect("applied");
     }
     members[0].ch.kill();
     let c = members[2].ch.counter("sum").timeout(Duration::from_secs(50));
@@ -64,13 +64,13 @@ fn a_counter_can_be_set_swapped_and_deleted() {
 }
 
 #[test]
-fn errors_say_what_is_wrong() {
+fn counter_fails_without_protocol_or_after_close() {
     let members = cluster(&config(Kind::InProcess), 1);
     let e = block_on(members[0].ch.counter("c").get()).expect_err("there is no COUNTER");
     assert_eq!((e.clone(), e.code()), (CounterError::NotInStack, "RG0901"));
     assert!(e.hint().is_some_and(|h| h.contains("on_top")));
     let ch = members[0].ch.clone();
     let c = ch.counter("c");
-    block_on(ch.close()).expect("it leaves");
+    block_on(ch.close()).expect("leaves");
     assert_eq!(block_on(c.get()), Err(CounterError::Closed));
 }

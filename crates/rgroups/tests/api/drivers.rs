@@ -1,7 +1,7 @@
-//! One suite of tests for every driver.
+//! A test suite that runs against every driver.
 #![cfg(unix)]
 
-use crate::common::{Kind, PATIENCE, config, number, numbered};
+use crate::common::{Kind, TIMEOUT, config, number, numbered};
 use rgroups::rpc::{CallOptions, Dispatcher, Targets};
 use rgroups::{
     AckOptions, Channel, CloseError, Config, ConnectError, Driver, Event, Events, Message, Pump,
@@ -48,7 +48,7 @@ async fn join(mode: Mode, config: &Config) -> (Channel, Events) {
     std::thread::spawn(move || match mode {
         Mode::Stepped => event_loop(pump, report),
         _ => {
-            while pump.pump(PATIENCE) {
+            while pump.pump(TIMEOUT) {
                 report(&pump);
             }
         }
@@ -94,7 +94,7 @@ async fn delivers_in_order_under_backpressure(mode: Mode, kind: Kind) {
 }
 
 /// The handler uses a tokio timer, and so needs the ambient runtime.
-async fn answers_rpcs_on_the_ambient_runtime(mode: Mode, kind: Kind) {
+async fn serves_rpcs_on_the_ambient_runtime(mode: Mode, kind: Kind) {
     let [(a, _a_events), (b, _b_events)] = pair(mode, kind).await;
     let runtime_thread = std::thread::current().id();
     let _server = Dispatcher::builder(&b)
@@ -109,7 +109,7 @@ async fn answers_rpcs_on_the_ambient_runtime(mode: Mode, kind: Kind) {
     assert_eq!(responses.expect("sent").ok().count(), 1);
 }
 
-/// Nothing but the driver's own deadline ends the wait.
+/// Only the driver's timer can end this wait, as there is no other input.
 async fn fires_timers_while_idle(mode: Mode, kind: Kind) {
     let [(a, _a_events), (b, _unread)] = pair(mode, kind).await;
     let options = AckOptions { timeout: Some(Duration::from_millis(50)), ..AckOptions::default() };
@@ -126,7 +126,7 @@ async fn leaves_gracefully(mode: Mode, kind: Kind) {
 fn run(test: impl Future<Output = ()>) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(async { tokio::time::timeout(PATIENCE * 3, test).await.expect("in time") });
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT * 3, test).await.expect("in time") });
 }
 
 macro_rules! suite {
@@ -135,7 +135,7 @@ macro_rules! suite {
         fn $name() {
             for kind in [Kind::Udp, Kind::Tcp, Kind::InProcess] {
                 run(delivers_in_order_under_backpressure($mode, kind));
-                run(answers_rpcs_on_the_ambient_runtime($mode, kind));
+                run(serves_rpcs_on_the_ambient_runtime($mode, kind));
                 run(fires_timers_while_idle($mode, kind));
                 run(leaves_gracefully($mode, kind));
             }

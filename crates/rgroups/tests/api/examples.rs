@@ -1,4 +1,4 @@
-//! Examples that end by themselves do what they say, and are short enough to be read.
+//! Runs the examples that terminate on their own, and limits the length of all examples.
 
 #[path = "../../examples/counter.rs"]
 mod counter;
@@ -16,41 +16,41 @@ mod state_transfer;
 mod total_order;
 
 #[test]
-fn a_joiner_of_the_counter_misses_no_increment() {
+fn state_transfer_example_misses_no_increment() {
     state_transfer::main().expect("both members count to the end");
 }
 
 #[cfg(feature = "rpc")]
 #[test]
-fn members_that_call_each_other_know_the_sum_of_their_shares() {
-    rpc::main().expect("the sum is right");
+fn rpc_example_computes_the_sum() {
+    rpc::main().expect("the sum is correct");
 }
 
 #[cfg(feature = "rpc")]
 #[test]
-fn every_seat_of_the_map_is_taken_once() {
-    map::main().expect("both members have the same");
+fn map_example_assigns_each_seat_once() {
+    map::main().expect("the replicas are equal");
 }
 
 #[test]
-fn both_members_have_the_same_log() {
-    total_order::main().expect("one order");
+fn total_order_example_yields_identical_logs() {
+    total_order::main().expect("both members have the same log");
 }
 
 #[test]
-fn no_ticket_is_drawn_twice() {
-    counter::main().expect("every number once");
+fn counter_example_issues_unique_tickets() {
+    counter::main().expect("every ticket is unique");
 }
 
 #[test]
-fn no_write_under_the_lock_is_lost() {
-    lock::main().expect("every turn counts");
+fn lock_example_loses_no_write() {
+    lock::main().expect("no write is lost");
 }
 
 #[test]
 fn examples_are_short() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
-    for entry in std::fs::read_dir(folder).expect("the folder is there") {
+    for entry in std::fs::read_dir(folder).expect("the directory exists") {
         let path = entry.expect("a file").path();
         let lines = std::fs::read_to_string(&path).expect("text").lines().count();
         // The two extension examples also define a configuration; see `extensions.rs`.

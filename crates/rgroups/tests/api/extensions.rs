@@ -5,7 +5,7 @@ mod custom_discovery;
 #[path = "../../examples/custom_protocol.rs"]
 mod custom_protocol;
 
-use crate::common::{Kind, PATIENCE, cluster, config, join, message, number, numbered};
+use crate::common::{Kind, TIMEOUT, cluster, config, join, message, number, numbered};
 use bytes::Bytes;
 use custom_discovery::DirPingConfig;
 use custom_protocol::ZoneConfig;
@@ -63,7 +63,7 @@ fn custom_protocol_from_xml_runs_in_the_simulator() {
     let mut c = Cluster::new(Settings::new(1, zone_stack("1").plan().clone()));
     c.form(&["A"]);
     c.start_with("B", zone_stack("2").plan());
-    assert!(c.run_until(PATIENCE, |c| c.view("B").is_some_and(|v| v.members.len() == 2)));
+    assert!(c.run_until(TIMEOUT, |c| c.view("B").is_some_and(|v| v.members.len() == 2)));
     for from in ["A", "B", "B"] {
         c.send(from, &Outgoing::new(None, 100));
     }
@@ -101,7 +101,7 @@ struct Broken(bool);
 impl DiscoveryProvider for Broken {
     fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
         assert!(self.0, "a faulty provider");
-        std::thread::sleep(PATIENCE * 10);
+        std::thread::sleep(TIMEOUT * 10);
         Ok(Vec::new())
     }
 }
@@ -162,9 +162,9 @@ fn payload_hook_returns_the_credit_of_dropped_and_resized_messages() {
 }
 
 attributes! {
-    /// Echoes frames on TCP connections of its own.
+    /// Echoes frames over its own TCP connections.
     pub struct EchoConfig for "ECHO" {
-        /// The distance of its port from the transport's.
+        /// The offset of its port from the transport's port.
         offset: u16 = 200,
     }
 }

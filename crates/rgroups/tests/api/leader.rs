@@ -1,18 +1,18 @@
-//! Who leads, as applications see it.
+//! Leader election through the public API.
 
 use crate::common;
 
-use common::{Kind, Member, PATIENCE, cluster, config, join};
+use common::{Kind, Member, TIMEOUT, cluster, config, join};
 use rgroups::{Leader, Leaders, block_on};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// The next change, which must come.
+/// Waits for the next leader change. Panics on timeout.
 fn next(leaders: &mut Leaders) -> Option<Leader> {
-    let end = Instant::now() + PATIENCE * 2;
+    let end = Instant::now() + TIMEOUT * 2;
     loop {
-        // A future that is dropped takes nothing with it.
+        // `next` is cancel safe: dropping the future loses no change.
         let polled = pin!(leaders.next()).poll(&mut Context::from_waker(Waker::noop()));
         match polled {
             Poll::Ready(leader) => return leader,
@@ -23,7 +23,7 @@ fn next(leaders: &mut Leaders) -> Option<Leader> {
 }
 
 #[test]
-fn the_first_member_leads_and_the_next_one_when_it_is_gone() {
+fn leadership_passes_to_the_next_oldest_member() {
     let mut members = cluster(&config(Kind::Tcp), 3);
     let of = |m: &Member| m.ch.leader();
     let (a, b) = (members[0].ch.address(), members[1].ch.address());
@@ -32,20 +32,20 @@ fn the_first_member_leads_and_the_next_one_when_it_is_gone() {
     let other = Some(Leader::Other(a));
     assert_eq!(first, [Some(Leader::Me), other, other]);
 
-    // C joins or leaves without a change of the leader: what comes next is the next leader.
+    // C leaving does not change the leader, so the next item is the next leader.
     let last = members.pop().expect("three");
-    block_on(last.ch.close()).expect("it leaves");
+    block_on(last.ch.close()).expect("leaves");
     assert_eq!(next(&mut leaders[2]), None, "closed");
     assert_eq!(leaders[2].latest(), Leader::Nobody);
     let first = members.remove(0);
-    block_on(first.ch.close()).expect("it leaves");
+    block_on(first.ch.close()).expect("leaves");
     assert_eq!(next(&mut leaders[1]), Some(Leader::Me));
     assert_eq!(leaders[1].latest(), Leader::Me);
     assert_eq!(members[0].ch.view().coordinator(), b);
 }
 
 #[test]
-fn in_a_group_that_is_split_only_the_primary_part_has_a_leader() {
+fn only_the_primary_partition_has_a_leader() {
     let config = config(Kind::Tcp)
         .insert_above("GMS", "PRIMARY")
         .and_then(|c| c.set("PRIMARY", "quorum", "2"))
@@ -69,8 +69,8 @@ fn in_a_group_that_is_split_only_the_primary_part_has_a_leader() {
     await_leader(0, Leader::Me);
     await_leader(2, Leader::Other(address(0)));
 
-    // The leader is cut off: it leads no more before somebody else does.
-    let physical = block_on(all[0].ch.inspect()).expect("it is open").physical;
+    // Isolate the leader. It must step down before another member takes over.
+    let physical = block_on(all[0].ch.inspect()).expect("open").physical;
     let at = |i: usize| {
         let found = physical.iter().find(|(a, _)| *a == address(i));
         found.expect("known").1
@@ -78,20 +78,20 @@ fn in_a_group_that_is_split_only_the_primary_part_has_a_leader() {
     all[0].ch.admin().block([at(1), at(2)]);
     all[1].ch.admin().block([at(0)]);
     all[2].ch.admin().block([at(0)]);
-    let mut of_second = all[1].ch.leader();
-    let end = Instant::now() + PATIENCE * 2;
-    while !of_second.latest().is_me() {
-        assert!(Instant::now() < end, "nobody leads: {:?}", of_second.latest());
+    let mut leaders_at_b = all[1].ch.leader();
+    let end = Instant::now() + TIMEOUT * 2;
+    while !leaders_at_b.latest().is_me() {
+        assert!(Instant::now() < end, "B did not become leader: {:?}", leaders_at_b.latest());
         std::thread::sleep(Duration::from_millis(1));
     }
     assert_eq!(all[0].ch.leader().latest(), Leader::Nobody);
-    while next(&mut of_second) != Some(Leader::Me) {}
+    while next(&mut leaders_at_b) != Some(Leader::Me) {}
     await_leader(2, Leader::Other(address(1)));
 
     all.iter().for_each(|m| m.ch.admin().heal());
     let merged = all[0].ch.leader();
     while merged.latest() == Leader::Nobody {
-        assert!(Instant::now() < end + PATIENCE * 2, "they are one again");
+        assert!(Instant::now() < end + TIMEOUT * 2, "the partitions merge");
         std::thread::sleep(Duration::from_millis(1));
     }
 }

@@ -1,8 +1,8 @@
-//! Joining, idling, breaking apart, healing, ending.
+//! The lifecycle of a member: joining, idling, partitions, merges and closing.
 
 use crate::common;
 
-use common::{Kind, Member, PATIENCE, await_view, cluster, config, join, message, next, numbered};
+use common::{Kind, Member, TIMEOUT, await_view, cluster, config, join, message, next, numbered};
 use rgroups::{
     AckOptions, Channel, Config, ConnectError, Diagnose, Event, Failed, Message, Receiver, SyncEnd,
     View, block_on, blocking,
@@ -11,18 +11,18 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Waits until `done`, in real time.
-fn eventually(what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+/// Polls until `done` holds. Panics with `description` on timeout.
+fn eventually(description: &str, done: impl Fn() -> bool) {
+    let end = Instant::now() + TIMEOUT;
     while !done() {
-        assert!(Instant::now() < end, "{what}");
+        assert!(Instant::now() < end, "{description}");
         thread::sleep(Duration::from_millis(5));
     }
 }
 
 fn idle_members_sleep(kind: Kind) {
     let members = cluster(&config(kind), 3);
-    // What the joins left to do is done after a moment.
+    // Let the work that follows the joins finish.
     thread::sleep(Duration::from_millis(1500));
     let before: Vec<u64> = members.iter().map(|m| m.ch.stats().turns).collect();
     thread::sleep(Duration::from_secs(2));
@@ -33,16 +33,16 @@ fn idle_members_sleep(kind: Kind) {
 }
 
 #[test]
-fn idle_members_of_udp_sleep() {
+fn idle_udp_members_sleep() {
     idle_members_sleep(Kind::Udp);
 }
 
 #[test]
-fn idle_members_of_tcp_sleep() {
+fn idle_tcp_members_sleep() {
     idle_members_sleep(Kind::Tcp);
 }
 
-fn a_partition_makes_two_groups_that_merge_when_healed(kind: Kind) {
+fn partitions_merge_when_healed(kind: Kind) {
     let config = config(kind)
         .set("FD_ALL3", "timeout", "1s")
         .and_then(|c| c.set("FD_ALL3", "interval", "200ms"))
@@ -51,12 +51,13 @@ fn a_partition_makes_two_groups_that_merge_when_healed(kind: Kind) {
         .and_then(|c| c.set("MERGE3", "max_interval", "1s"))
         .expect("valid");
     let mut members = cluster(&config, 3);
-    let places = block_on(members[0].ch.inspect()).expect("open").physical;
-    let place = |m: &Member| {
-        let known = places.iter().find(|(a, _)| *a == m.ch.address());
+    let physical_addrs = block_on(members[0].ch.inspect()).expect("open").physical;
+    let physical_addr = |m: &Member| {
+        let known = physical_addrs.iter().find(|(a, _)| *a == m.ch.address());
         known.map(|(_, at)| *at).expect("known")
     };
-    let (a, b, c) = (place(&members[0]), place(&members[1]), place(&members[2]));
+    let (a, b, c) =
+        (physical_addr(&members[0]), physical_addr(&members[1]), physical_addr(&members[2]));
     members[0].ch.admin().block([c]);
     members[1].ch.admin().block([c]);
     members[2].ch.admin().block([a, b]);
@@ -75,11 +76,11 @@ fn a_partition_makes_two_groups_that_merge_when_healed(kind: Kind) {
 }
 
 #[test]
-fn the_death_of_a_coordinator_over_tcp_is_verified_by_its_ports_and_not_by_a_timeout() {
-    let config =
-        config(Kind::Tcp).set("VERIFY_SUSPECT2", "timeout", "10m").expect("an attribute of it");
+fn tcp_coordinator_crash_is_verified_by_port_probe() {
+    let config = config(Kind::Tcp).set("VERIFY_SUSPECT2", "timeout", "10m").expect("valid");
     let mut members = cluster(&config, 3);
-    // The first member has the lowest ports: the next ones listen where it is looked for.
+    // The first member has the lowest ports, so the other members listen within the port range that
+    // is probed for it.
     members.remove(0).ch.kill();
     for m in &mut members {
         await_view(m, |v| v.members().len() == 2);
@@ -87,26 +88,26 @@ fn the_death_of_a_coordinator_over_tcp_is_verified_by_its_ports_and_not_by_a_tim
 }
 
 #[test]
-fn a_partition_of_udp_heals() {
-    a_partition_makes_two_groups_that_merge_when_healed(Kind::Udp);
+fn partition_heals_over_udp() {
+    partitions_merge_when_healed(Kind::Udp);
 }
 
 #[test]
-fn a_partition_of_tcp_heals() {
-    a_partition_makes_two_groups_that_merge_when_healed(Kind::Tcp);
+fn partition_heals_over_tcp() {
+    partitions_merge_when_healed(Kind::Tcp);
 }
 
 #[test]
-fn a_partition_in_one_process_heals() {
-    a_partition_makes_two_groups_that_merge_when_healed(Kind::InProcess);
+fn partition_heals_in_process() {
+    partitions_merge_when_healed(Kind::InProcess);
 }
 
 #[test]
-fn a_blocked_sender_learns_who_is_slow() {
+fn gauges_name_the_member_that_blocks_a_sender() {
     let mut members = cluster(&config(Kind::InProcess), 2);
     let slow = members[1].ch.address();
     let Member { ch, events } = members.remove(0);
-    // Its own copies are consumed, those of the other one are not.
+    // The sender's loopback messages are consumed; the other member consumes nothing.
     drop(events);
     let sender = ch.clone();
     thread::spawn(move || {
@@ -120,16 +121,16 @@ fn a_blocked_sender_learns_who_is_slow() {
     assert_eq!(ch.send_window(None).bytes, 0);
     assert!(ch.stats().msgs_sent > 10);
     drop(members);
-    eventually("without it the way is free", || ch.gauges().blocked_on.is_empty());
+    eventually("the sender is unblocked", || ch.gauges().blocked_on.is_empty());
 }
 
 #[test]
-fn a_caller_can_drive_a_member_itself() {
+fn application_can_pump_a_member() {
     let config = config(Kind::InProcess);
     let mut b = join(&config, "B");
     let builder = Channel::builder(config).name("pumped");
-    let (mut pump, mut events) = builder.connect_pumped("test").expect("begins");
-    let end = Instant::now() + PATIENCE;
+    let (mut pump, mut events) = builder.connect_pumped("test").expect("prepared");
+    let end = Instant::now() + TIMEOUT;
     while pump.channel().is_none() {
         assert!(pump.pump(Duration::from_millis(10)) && Instant::now() < end);
     }
@@ -147,12 +148,12 @@ fn a_caller_can_drive_a_member_itself() {
 }
 
 #[test]
-fn a_join_that_is_given_up_leaves_nobody_behind() {
+fn cancelled_join_leaves_no_member_behind() {
     let config = config(Kind::InProcess);
     let mut a = join(&config, "A");
-    // Usually the first attempt is still joining when it is given up; one that is through already
-    // leaves, and the next one is given up.
-    let given_up = (0..100).any(|_| {
+    // The first attempt is usually still joining when it is cancelled. If it has already joined,
+    // leave and try again.
+    let cancelled = (0..100).any(|_| {
         let connecting = Channel::builder(config.clone()).name("B").connect("test");
         let mut connecting = std::pin::pin!(connecting);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
@@ -164,7 +165,7 @@ fn a_join_that_is_given_up_leaves_nobody_behind() {
             }
         }
     });
-    assert!(given_up, "joins before it can be given up");
+    assert!(cancelled, "every join completed before it could be cancelled");
     let c = join(&config, "C");
     await_view(&mut a, |v| v.contains(c.ch.address()) && v.members().len() == 2);
 }
@@ -182,27 +183,27 @@ impl Receiver for Collector {
 }
 
 #[test]
-fn a_receiver_is_called_for_everything_in_order() {
-    let (calls, heard) = mpsc::channel();
+fn receiver_callbacks_run_in_event_order() {
+    let (calls, seen) = mpsc::channel();
     let builder = Channel::builder(config(Kind::InProcess)).name("A");
     let ch = block_on(builder.connect_with("test", Collector(calls))).expect("joins");
     block_on(ch.send(Message::multicast("one"))).expect("sent");
     block_on(ch.send(Message::multicast("two"))).expect("sent");
     let expected = ["1 members", "one", "two"];
     for e in expected {
-        assert_eq!(heard.recv_timeout(PATIENCE).as_deref(), Ok(e));
+        assert_eq!(seen.recv_timeout(TIMEOUT).as_deref(), Ok(e));
     }
     block_on(ch.close()).expect("leaves");
-    assert!(heard.recv_timeout(PATIENCE).is_err(), "the receiver is gone");
+    assert!(seen.recv_timeout(TIMEOUT).is_err(), "the receiver is dropped");
 }
 
-/// Closes its own channel when it hears something.
+/// Closes its own channel on the first message.
 struct Closer(Arc<OnceLock<Channel>>, mpsc::Sender<()>);
 
 impl Receiver for Closer {
     async fn message(&mut self, _: Message) {
         let Some(ch) = self.0.get().cloned() else { return };
-        // On a slow machine nobody may confirm it in time, which is no matter here.
+        // On a slow machine the leave may not be confirmed in time, which is irrelevant here.
         let _ = ch.close().await;
         let _ = self.1.send(());
     }
@@ -213,7 +214,7 @@ fn a_receiver_may_close_its_own_channel() {
     for kind in [Kind::InProcess, Kind::Udp, Kind::Tcp] {
         let config = config(kind);
         let mut a = join(&config, "A");
-        let (closed, told) = mpsc::channel();
+        let (closed, on_close) = mpsc::channel();
         let own = Arc::new(OnceLock::new());
         let builder = Channel::builder(config).name("B");
         let receiver = Closer(Arc::clone(&own), closed);
@@ -221,17 +222,17 @@ fn a_receiver_may_close_its_own_channel() {
         assert!(own.set(b).is_ok());
         await_view(&mut a, |v| v.members().len() == 2);
         block_on(a.ch.send(Message::multicast("close"))).expect("sent");
-        assert_eq!(told.recv_timeout(PATIENCE), Ok(()), "the call returns");
+        assert_eq!(on_close.recv_timeout(TIMEOUT), Ok(()), "close returns");
         await_view(&mut a, |v| v.members().len() == 1);
     }
 }
 
-/// Cannot handle what says so.
-struct Picky;
+/// Fails to handle the message "bad".
+struct Failing;
 
-impl Receiver for Picky {
+impl Receiver for Failing {
     async fn message(&mut self, _: Message) {
-        unreachable!("the other one is called");
+        unreachable!("`try_message` is overridden");
     }
 
     async fn try_message(&mut self, m: Message) -> Result<(), Failed> {
@@ -240,10 +241,10 @@ impl Receiver for Picky {
 }
 
 #[test]
-fn a_sender_that_waits_hears_of_a_callback_that_failed_and_of_an_event_that_did() {
+fn synchronous_send_reports_failed_callbacks_and_events() {
     let config = config(Kind::InProcess);
     let mut a = join(&config, "A");
-    let b = block_on(Channel::builder(config.clone()).name("B").connect_with("test", Picky));
+    let b = block_on(Channel::builder(config.clone()).name("B").connect_with("test", Failing));
     let b = b.expect("joins");
     let mut c = join(&config, "C");
     await_view(&mut a, |v| v.members().len() == 3);
@@ -251,12 +252,12 @@ fn a_sender_that_waits_hears_of_a_callback_that_failed_and_of_an_event_that_did(
     let reader = thread::spawn(move || {
         while message(&mut c).text() != Some("bad") {}
         c.events.fail();
-        // Read on, or it never counts as consumed.
+        // A message counts as consumed only at the next read.
         let _ = c.events.try_next();
         c
     });
     let send = |text: &'static str| {
-        let sync = AckOptions { timeout: Some(PATIENCE), ..AckOptions::default() };
+        let sync = AckOptions { timeout: Some(TIMEOUT), ..AckOptions::default() };
         block_on(a.ch.send_and_wait(Message::multicast(text), sync)).expect("sent")
     };
     let bad = send("bad");
@@ -266,7 +267,7 @@ fn a_sender_that_waits_hears_of_a_callback_that_failed_and_of_an_event_that_did(
     both.sort();
     assert_eq!((bad.end, failed), (SyncEnd::Complete, both));
     assert!(bad.is_complete() && !bad.is_success());
-    let c = reader.join().expect("it reads");
+    let c = reader.join().expect("the reader finishes");
     drop(c);
     let good = send("good");
     assert!(!good.failed.contains(&b.address()));
@@ -274,7 +275,7 @@ fn a_sender_that_waits_hears_of_a_callback_that_failed_and_of_an_event_that_did(
 }
 
 #[test]
-fn blocking_calls_do_the_same() {
+fn blocking_api_sends_receives_and_closes() {
     let builder = Channel::builder(config(Kind::InProcess)).name("A");
     let (ch, mut events) = blocking::connect(builder, "test").expect("joins");
     ch.send(Message::multicast("hello")).expect("sent");
@@ -286,12 +287,12 @@ fn blocking_calls_do_the_same() {
 }
 
 #[test]
-fn a_multicast_address_that_is_none_is_refused_with_a_hint() {
+fn invalid_multicast_address_is_refused_with_a_hint() {
     let config = config(Kind::Udp).set("UDP", "mcast_addr", "127.0.0.5").expect("an address");
     let e = block_on(Channel::builder(config).connect("test")).expect_err("no multicast");
     match &e {
         ConnectError::Bind { what, .. } => assert!(what.contains("127.0.0.5"), "{e}"),
-        // Refused before a socket is made.
+        // Refused before a socket is created.
         ConnectError::Config(_) => return,
         other => panic!("{other}"),
     }
@@ -306,7 +307,7 @@ fn an_empty_cluster_name_is_refused() {
 }
 
 #[test]
-fn a_stream_of_views_skips_to_the_newest() {
+fn view_stream_skips_to_the_latest_view() {
     let config = config(Kind::InProcess);
     let mut a = join(&config, "A");
     let mut views = a.ch.views();
@@ -320,15 +321,15 @@ fn a_stream_of_views_skips_to_the_newest() {
 }
 
 #[test]
-fn a_member_hears_which_other_clusters_use_its_address() {
+fn foreign_clusters_on_the_same_address_are_reported() {
     let config = config(Kind::Udp);
     let a = join(&config, "A");
     let builder = Channel::builder(config).name("B");
     let (_b, _events) = block_on(builder.connect("stag\x1b[2Jing")).expect("joins");
-    eventually("the other cluster is heard", || {
+    eventually("the foreign cluster is reported", || {
         let inspection = block_on(a.ch.inspect()).expect("open");
-        let heard = inspection.clusters_heard.iter().find(|h| h.what == "stag\\u{1b}[2Jing");
+        let seen = inspection.clusters_heard.iter().find(|h| h.what == "stag\\u{1b}[2Jing");
         let counted = inspection.dropped.iter().any(|(why, n)| why == "wrong_cluster" && *n > 0);
-        counted && heard.is_some_and(|h| h.times > 0 && h.from.is_some())
+        counted && seen.is_some_and(|h| h.times > 0 && h.from.is_some())
     });
 }

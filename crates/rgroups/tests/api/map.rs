@@ -1,9 +1,9 @@
-//! Maps that members of a group share: in memory, over sockets, across joins, deaths and merges.
+//! Replicated maps, in process and over sockets, across joins, crashes and merges.
 #![cfg(feature = "rpc")]
 
 use crate::common;
 
-use common::{Kind, PATIENCE, config};
+use common::{Kind, TIMEOUT, config};
 use rgroups::map::{Changes, Item, LostEntry, Map, MapError, MapEvent, ValueMap};
 use rgroups::{Channel, Config, Diagnose, ObjectValue, block_on};
 use std::net::SocketAddr;
@@ -12,12 +12,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 fn ordered(kind: Kind) -> Config {
-    config(kind).with_total_order().expect("it fits there")
+    config(kind).with_total_order().expect("valid position")
 }
 
 fn open<K: Item, V: Item>(config: &Config, name: &str) -> Map<K, V> {
     let builder = Map::builder(Channel::builder(config.clone()).name(name));
-    block_on(builder.timeout(PATIENCE).open("map")).expect("it joins")
+    block_on(builder.timeout(TIMEOUT).open("map")).expect("joins")
 }
 
 fn group(config: &Config, n: usize) -> Vec<Map<String, u64>> {
@@ -28,70 +28,72 @@ fn group(config: &Config, n: usize) -> Vec<Map<String, u64>> {
 }
 
 fn until(mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !done() {
-        assert!(Instant::now() < end, "it does not come to that");
+        assert!(Instant::now() < end, "timed out waiting for the condition");
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// The events of a map, for tests that wait for them with a limit.
+/// Forwards the events of a map to a channel, so that tests can wait for them with a timeout.
 fn watch<K: Item + Send + 'static, V: Item + Send + 'static>(
     mut changes: Changes<K, V>,
 ) -> mpsc::Receiver<MapEvent<K, V>> {
-    let (tell, told) = mpsc::channel();
+    let (tx, rx) = mpsc::channel();
     thread::spawn(move || {
         while let Some(event) = block_on(changes.next()) {
-            if tell.send(event).is_err() {
+            if tx.send(event).is_err() {
                 break;
             }
         }
     });
-    told
+    rx
 }
 
 fn all_equal(maps: &[Map<String, u64>]) -> Vec<(String, u64)> {
-    let first = maps[0].entries().expect("typed");
+    let first = maps[0].entries().expect("decodes");
     for m in maps {
-        assert_eq!(m.entries().expect("typed"), first);
+        assert_eq!(m.entries().expect("decodes"), first);
     }
     first
 }
 
 #[test]
-fn what_one_puts_all_have_when_it_returns() {
+fn update_is_on_all_replicas_when_it_returns() {
     let maps = group(&ordered(Kind::InProcess), 3);
     let key = || "k".to_owned();
-    assert_eq!(block_on(maps[0].put(key(), 1)).expect("done"), None);
+    assert_eq!(block_on(maps[0].put(key(), 1)).expect("applied"), None);
     for m in &maps {
-        assert_eq!(m.get(&key()).expect("typed"), Some(1));
+        assert_eq!(m.get(&key()).expect("decodes"), Some(1));
     }
-    assert_eq!(block_on(maps[1].put(key(), 2)).expect("done"), Some(1));
-    assert_eq!(block_on(maps[2].put_if_absent(key(), 3)).expect("done"), Some(2));
-    assert!(!block_on(maps[2].replace_if(key(), 1, 3)).expect("done"));
-    assert!(block_on(maps[2].replace_if(key(), 2, 3)).expect("done"));
-    assert_eq!(block_on(maps[0].replace("new".into(), 3)).expect("done"), None);
-    assert!(!block_on(maps[1].remove_if(key(), 2)).expect("done"));
-    assert!(block_on(maps[1].remove_if(key(), 3)).expect("done"));
-    block_on(maps[1].put_all([("a".to_owned(), 1), ("b".to_owned(), 2)])).expect("done");
-    assert_eq!(block_on(maps[2].remove("a".into())).expect("done"), Some(1));
+    assert_eq!(block_on(maps[1].put(key(), 2)).expect("applied"), Some(1));
+    assert_eq!(block_on(maps[2].put_if_absent(key(), 3)).expect("applied"), Some(2));
+    assert!(!block_on(maps[2].replace_if(key(), 1, 3)).expect("applied"));
+    assert!(block_on(maps[2].replace_if(key(), 2, 3)).expect("applied"));
+    assert_eq!(block_on(maps[0].replace("new".into(), 3)).expect("applied"), None);
+    assert!(!block_on(maps[1].remove_if(key(), 2)).expect("applied"));
+    assert!(block_on(maps[1].remove_if(key(), 3)).expect("applied"));
+    block_on(maps[1].put_all([("a".to_owned(), 1), ("b".to_owned(), 2)])).expect("applied");
+    assert_eq!(block_on(maps[2].remove("a".into())).expect("applied"), Some(1));
     assert_eq!(all_equal(&maps), [("b".to_owned(), 2)]);
-    block_on(maps[0].clear()).expect("done");
+    block_on(maps[0].clear()).expect("applied");
     assert!(maps.iter().all(Map::is_empty));
 }
 
-fn changed_by_all_at_once(kind: Kind) {
+fn update_concurrently(kind: Kind) {
     const TIMES: u64 = 60;
     let maps = group(&ordered(kind), 3);
     thread::scope(|scope| {
         for m in &maps {
             scope.spawn(move || {
                 for _ in 0..TIMES {
-                    // A counter of all, by the oldest means: read, and replace what was read.
+                    // Increment a shared counter with a compare-and-swap loop.
                     loop {
-                        let was = block_on(m.put_if_absent("sum".into(), 0)).expect("done");
-                        let was = was.unwrap_or(0);
-                        if block_on(m.replace_if("sum".into(), was, was + 1)).expect("done") {
+                        let current = block_on(m.put_if_absent("sum".into(), 0)).expect("applied");
+                        let current = current.unwrap_or(0);
+                        if block_on(m.replace_if("sum".into(), current, current + 1))
+                            .expect("applied")
+                        {
                             break;
                         }
                     }
@@ -103,17 +105,17 @@ fn changed_by_all_at_once(kind: Kind) {
 }
 
 #[test]
-fn what_all_change_at_once_is_changed_one_after_the_other() {
-    changed_by_all_at_once(Kind::InProcess);
+fn concurrent_map_updates_are_serialized() {
+    update_concurrently(Kind::InProcess);
 }
 
 #[test]
-fn what_all_change_at_once_over_tcp_is_changed_one_after_the_other() {
-    changed_by_all_at_once(Kind::Tcp);
+fn concurrent_map_updates_are_serialized_over_tcp() {
+    update_concurrently(Kind::Tcp);
 }
 
 #[test]
-fn who_joins_while_others_change_has_what_they_have() {
+fn replica_opened_during_updates_converges() {
     let config = ordered(Kind::InProcess);
     let mut maps = group(&config, 2);
     let stop = std::sync::atomic::AtomicBool::new(false);
@@ -123,15 +125,15 @@ fn who_joins_while_others_change_has_what_they_have() {
             scope.spawn(move || {
                 let mut n = 0;
                 while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                    block_on(m.put(format!("{i} {}", n % 50), n)).expect("done");
-                    block_on(m.put("same".into(), n)).expect("done");
+                    block_on(m.put(format!("{i} {}", n % 50), n)).expect("applied");
+                    block_on(m.put("same".into(), n)).expect("applied");
                     n += 1;
                 }
             });
         }
         thread::sleep(Duration::from_millis(50));
         let joined: Map<String, u64> = open(&config, "C");
-        assert!(!joined.is_empty(), "it begins with what the others have");
+        assert!(!joined.is_empty(), "the joining member starts with the group's entries");
         thread::sleep(Duration::from_millis(50));
         stop.store(true, std::sync::atomic::Ordering::Relaxed);
         joined
@@ -141,35 +143,35 @@ fn who_joins_while_others_change_has_what_they_have() {
 }
 
 #[test]
-fn a_map_outlives_the_member_that_orders() {
+fn map_survives_a_killed_sequencer() {
     let maps = group(&ordered(Kind::Tcp), 3);
-    block_on(maps[0].put("k".into(), 1)).expect("done");
+    block_on(maps[0].put("k".into(), 1)).expect("applied");
     maps[0].channel().kill();
     until(|| maps[1..].iter().all(|m| m.channel().view().members().len() == 2));
-    assert_eq!(block_on(maps[2].put("k".into(), 2)).expect("done"), Some(1));
+    assert_eq!(block_on(maps[2].put("k".into(), 2)).expect("applied"), Some(1));
     assert_eq!(all_equal(&maps[1..]), [("k".to_owned(), 2)]);
 }
 
 #[test]
-fn changes_are_told_in_their_order() {
+fn map_changes_are_emitted_in_order() {
     let maps = group(&ordered(Kind::InProcess), 2);
-    let told = watch(maps[1].changes());
-    block_on(maps[0].put("k".into(), 1)).expect("done");
-    block_on(maps[0].put("k".into(), 1)).expect("done");
-    block_on(maps[1].put("k".into(), 2)).expect("done");
-    block_on(maps[0].remove("k".into())).expect("done");
+    let rx = watch(maps[1].changes());
+    block_on(maps[0].put("k".into(), 1)).expect("applied");
+    block_on(maps[0].put("k".into(), 1)).expect("applied");
+    block_on(maps[1].put("k".into(), 2)).expect("applied");
+    block_on(maps[0].remove("k".into())).expect("applied");
     let key = || "k".to_owned();
     for expected in [
         MapEvent::Set { key: key(), value: 1, before: None },
         MapEvent::Set { key: key(), value: 2, before: Some(1) },
         MapEvent::Removed { key: key(), before: 2 },
     ] {
-        assert_eq!(told.recv_timeout(PATIENCE).expect("told"), expected);
+        assert_eq!(rx.recv_timeout(TIMEOUT).expect("an event"), expected);
     }
 }
 
 fn addresses(maps: &[Map<String, u64>]) -> Vec<SocketAddr> {
-    let physical = block_on(maps[0].channel().inspect()).expect("it is open").physical;
+    let physical = block_on(maps[0].channel().inspect()).expect("open").physical;
     let of = |m: &Map<String, u64>| {
         physical.iter().find(|(a, _)| *a == m.channel().address()).map(|(_, at)| *at)
     };
@@ -177,7 +179,7 @@ fn addresses(maps: &[Map<String, u64>]) -> Vec<SocketAddr> {
 }
 
 #[test]
-fn after_a_merge_the_larger_part_goes_on_and_the_other_says_what_it_lost() {
+fn merge_keeps_larger_partition_and_reports_lost_entries() {
     let config = ordered(Kind::InProcess)
         .set("FD_ALL3", "timeout", "1s")
         .and_then(|c| c.set("FD_ALL3", "interval", "200ms"))
@@ -187,7 +189,7 @@ fn after_a_merge_the_larger_part_goes_on_and_the_other_says_what_it_lost() {
         .expect("valid");
     let maps = group(&config, 3);
     for key in ["same", "other", "mine"] {
-        block_on(maps[0].put(key.into(), 1)).expect("done");
+        block_on(maps[0].put(key.into(), 1)).expect("applied");
     }
     let at = addresses(&maps);
     maps[..2].iter().for_each(|m| m.channel().admin().block([at[2]]));
@@ -195,14 +197,14 @@ fn after_a_merge_the_larger_part_goes_on_and_the_other_says_what_it_lost() {
     until(|| maps[2].channel().view().members().len() == 1);
     until(|| maps[0].channel().view().members().len() == 2);
     let (majority, minority) = (watch(maps[0].changes()), watch(maps[2].changes()));
-    block_on(maps[0].put("other".into(), 2)).expect("done");
-    block_on(maps[1].remove("mine".into())).expect("done");
-    block_on(maps[2].put("other".into(), 3)).expect("done");
-    block_on(maps[2].put("alone".into(), 3)).expect("done");
+    block_on(maps[0].put("other".into(), 2)).expect("applied");
+    block_on(maps[1].remove("mine".into())).expect("applied");
+    block_on(maps[2].put("other".into(), 3)).expect("applied");
+    block_on(maps[2].put("alone".into(), 3)).expect("applied");
     maps.iter().for_each(|m| m.channel().admin().heal());
 
-    let merged = |told: &mpsc::Receiver<MapEvent<String, u64>>| loop {
-        let event = told.recv_timeout(PATIENCE).expect("the merge is told");
+    let merged = |rx: &mpsc::Receiver<MapEvent<String, u64>>| loop {
+        let event = rx.recv_timeout(TIMEOUT).expect("the merge is reported");
         if let MapEvent::Merged { survivors, lost } = event {
             break (survivors, lost);
         }
@@ -219,13 +221,13 @@ fn after_a_merge_the_larger_part_goes_on_and_the_other_says_what_it_lost() {
     let expected =
         [one("alone", Some(3), None), one("mine", Some(1), None), one("other", Some(3), Some(2))];
     assert_eq!(lost, expected);
-    until(|| maps[2].entries().expect("typed") == maps[0].entries().expect("typed"));
-    block_on(maps[2].put("together".into(), 4)).expect("done");
+    until(|| maps[2].entries().expect("decodes") == maps[0].entries().expect("decodes"));
+    block_on(maps[2].put("together".into(), 4)).expect("applied");
     assert_eq!(all_equal(&maps).len(), 3);
 }
 
 #[test]
-fn values_of_jgroups_keep_their_types() {
+fn jgroups_values_keep_their_types() {
     let config = ordered(Kind::InProcess);
     let maps: Vec<ValueMap> = ["A", "B"].iter().map(|n| open(&config, n)).collect();
     let values = [
@@ -236,17 +238,17 @@ fn values_of_jgroups_keep_their_types() {
         ObjectValue::ByteArray(vec![1].into()),
     ];
     for v in &values {
-        block_on(maps[0].put(v.clone(), v.clone())).expect("done");
+        block_on(maps[0].put(v.clone(), v.clone())).expect("applied");
     }
     let joined: ValueMap = open(&config, "C");
     for v in &values {
-        assert_eq!(joined.get(v).expect("any").as_ref(), Some(v));
+        assert_eq!(joined.get(v).expect("decodes").as_ref(), Some(v));
     }
     assert_eq!(joined.len(), values.len());
 }
 
 #[test]
-fn what_has_no_place_is_refused_and_says_why() {
+fn unsupported_keys_and_values_are_refused() {
     let config = ordered(Kind::InProcess);
     let map: ValueMap = open(&config, "A");
     let (key, null) = (|| ObjectValue::Str("k".into()), ObjectValue::Null);
@@ -256,37 +258,37 @@ fn what_has_no_place_is_refused_and_says_why() {
         (ObjectValue::JavaSerialized(vec![1].into()), key()),
         (key(), ObjectValue::JGroups("a view".into())),
     ] {
-        let refused = block_on(map.put(k, v)).expect_err("it has no place");
+        let refused = block_on(map.put(k, v)).expect_err("unsupported key or value");
         assert_eq!(refused.code(), "RG1003", "{refused}");
     }
     assert!(map.is_empty());
-    block_on(map.put(key(), ObjectValue::Int(1))).expect("done");
+    block_on(map.put(key(), ObjectValue::Int(1))).expect("applied");
     let typed: Map<String, u64> = open(&config, "B");
-    assert_eq!(typed.entries().expect_err("others' values").code(), "RG1003");
+    assert_eq!(typed.entries().expect_err("entries of another type").code(), "RG1003");
 }
 
 #[test]
-fn without_an_order_a_map_is_opened_only_if_that_is_said() {
+fn map_without_total_order_requires_opt_in() {
     let config = config(Kind::InProcess);
     let builder = || Map::<String, u64>::builder(Channel::builder(config.clone()));
     let refused = block_on(builder().open("map")).expect_err("no SEQUENCER");
     assert!(matches!(refused, MapError::NoTotalOrder));
     assert!(refused.hint().is_some_and(|h| h.contains("with_total_order")), "{refused}");
-    let map = block_on(builder().unordered().open("map")).expect("it joins");
-    assert_eq!(block_on(map.put("k".into(), 1)).expect("done"), None);
+    let map = block_on(builder().unordered().open("map")).expect("joins");
+    assert_eq!(block_on(map.put("k".into(), 1)).expect("applied"), None);
 }
 
 #[test]
-fn a_map_that_is_closed_changes_no_more() {
+fn closed_map_refuses_updates() {
     let maps = group(&ordered(Kind::InProcess), 2);
-    let told = watch(maps[0].changes());
-    block_on(maps[0].clone().close()).expect("it leaves");
-    let refused = block_on(maps[0].put("k".into(), 1)).expect_err("it is closed");
+    let rx = watch(maps[0].changes());
+    block_on(maps[0].clone().close()).expect("leaves");
+    let refused = block_on(maps[0].put("k".into(), 1)).expect_err("the map is closed");
     assert!(matches!(refused, MapError::Call(_)), "{refused}");
     until(|| maps[1].channel().view().members().len() == 1);
-    assert_eq!(block_on(maps[1].put("k".into(), 1)).expect("done"), None);
+    assert_eq!(block_on(maps[1].put("k".into(), 1)).expect("applied"), None);
     drop(maps);
-    assert!(told.recv_timeout(PATIENCE).is_err(), "no events, and an end");
+    assert!(rx.recv_timeout(TIMEOUT).is_err(), "the stream ends without events");
 }
 
 #[test]
@@ -304,7 +306,7 @@ fn two_maps_and_a_dispatcher_share_a_channel() {
     block_on(maps[0].named::<u32, u32>("ages").put(7, 30)).expect("applied");
     block_on(users.put(7, "ada".into())).expect("applied");
     let set = MapEvent::Set { key: 7, value: "ada".to_owned(), before: None };
-    assert_eq!(events.recv_timeout(PATIENCE), Ok(set), "only the events of this map");
+    assert_eq!(events.recv_timeout(TIMEOUT), Ok(set), "only the events of this map");
 
     let (client, to) = (Dispatcher::builder(users.channel()).build(), maps[1].channel().address());
     assert_eq!(block_on(client.call(to, "double", 21_u32, CallOptions::default())), Ok(42_u32));
@@ -313,5 +315,5 @@ fn two_maps_and_a_dispatcher_share_a_channel() {
     block_on(maps[1].named::<u32, u32>("ages").clear()).expect("applied");
     let joiner = open::<String, u64>(&config, "C");
     assert!(joiner.is_empty() && joiner.named::<u32, u32>("ages").is_empty());
-    assert_eq!(joiner.named("users").entries().expect("typed"), [(7_u32, "ada".to_owned())]);
+    assert_eq!(joiner.named("users").entries().expect("decodes"), [(7_u32, "ada".to_owned())]);
 }

@@ -1,4 +1,5 @@
-//! Whatever can be put into a message arrives as it is, or is refused; and the next message arrives.
+//! Every payload either arrives unchanged or is refused, and a refusal does not affect later
+//! messages.
 
 use crate::common;
 
@@ -6,9 +7,9 @@ use common::{Kind, cluster, config, message};
 use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError, ValueCall};
 use rgroups::{Config, Flags, Message, ObjectValue, Payload, SendError, TrySendError, block_on};
 
-/// A message that is numbered and then fits no datagram would hold up all that follow, for ever.
+/// A message that got a seqno but fit no packet would block all later messages indefinitely.
 #[test]
-fn a_message_that_no_packet_can_carry_is_refused_and_the_next_one_arrives() {
+fn oversized_message_is_refused_without_blocking_others() {
     let ordered = config(Kind::Udp).with_total_order().expect("a preset");
     let short_frames = config(Kind::Tcp).plan().clone().with("TCP", "max_length", "65000");
     for plan in [config(Kind::Udp).plan().clone(), ordered.plan().clone(), short_frames] {
@@ -20,7 +21,7 @@ fn a_message_that_no_packet_can_carry_is_refused_and_the_next_one_arrives() {
             let refused = block_on(ch.send(large.clone()));
             let Err(SendError::TooLarge { limit, .. }) = refused else { panic!("{refused:?}") };
             for len in [10, limit as usize] {
-                block_on(ch.send(both(len)[i].clone())).expect("it fits");
+                block_on(ch.send(both(len)[i].clone())).expect("within the limit");
                 assert_eq!(message(&mut members[0]).len(), len);
             }
             let tried = ch.try_send(large);
@@ -30,20 +31,20 @@ fn a_message_that_no_packet_can_carry_is_refused_and_the_next_one_arrives() {
     }
 }
 
-/// Its payloads would fit a datagram, but not with what stands between them.
+/// Returns a composite message whose payloads fit a datagram, but not with the per-part overhead.
 fn many_parts() -> Message {
     Message::multicast(Payload::Parts(vec![Message::multicast("x"); 10_000]))
 }
 
 #[test]
-fn a_message_of_many_small_parts_is_cut_like_a_large_one() {
+fn message_of_many_small_parts_is_fragmented() {
     let mut members = cluster(&config(Kind::Udp), 2);
     block_on(members[0].ch.send(many_parts())).expect("sent");
     assert_eq!(message(&mut members[1]).len(), 10_000);
 }
 
 #[test]
-fn what_the_sequencer_would_have_no_credit_for_is_refused_by_its_sender() {
+fn sender_refuses_message_above_the_sequencer_credit() {
     let ordered = config(Kind::Tcp).with_total_order().expect("a preset");
     let plan = ordered.plan().clone().without("FRAG2").with("MFC", "max_credits", "100000");
     let mut members = cluster(&Config::from_plan(plan), 2);
@@ -51,7 +52,7 @@ fn what_the_sequencer_would_have_no_credit_for_is_refused_by_its_sender() {
     assert!(matches!(ch.try_send(large.clone()), Err(TrySendError::Other(_))));
     let refused = block_on(ch.send(large));
     let Err(SendError::TooLarge { limit, .. }) = refused else { panic!("{refused:?}") };
-    block_on(ch.send(Message::multicast(vec![1; limit as usize]))).expect("it fits");
+    block_on(ch.send(Message::multicast(vec![1; limit as usize]))).expect("within the limit");
     assert_eq!(message(&mut members[0]).len() as u64, limit);
 }
 
@@ -76,7 +77,7 @@ fn stacks() -> [Config; 3] {
 }
 
 #[test]
-fn payloads_at_the_limits_of_the_format_arrive_and_those_beyond_are_refused() {
+fn wire_format_limits_are_enforced_exactly() {
     let at = [
         custom(32, 10),
         custom(33, 0),
@@ -107,14 +108,14 @@ fn payloads_at_the_limits_of_the_format_arrive_and_those_beyond_are_refused() {
         for m in sent {
             let got = message(&mut members[0]);
             assert_eq!(got.len(), m.len());
-            // Parts have a source now.
+            // Received parts have a source address, so they differ from the sent ones.
             assert!(matches!(m.payload(), Payload::Parts(_)) || got.payload() == m.payload());
         }
     }
 }
 
 #[test]
-fn a_message_that_is_sent_on_is_one_of_who_sends_it_on() {
+fn forwarded_message_has_the_forwarder_as_source() {
     for config in stacks() {
         let mut members = cluster(&config, 2);
         let first = Message::multicast("x").with_flags(Flags::DONT_BUNDLE);
@@ -126,11 +127,11 @@ fn a_message_that_is_sent_on_is_one_of_who_sends_it_on() {
 }
 
 #[test]
-fn arguments_and_results_that_cannot_travel_fail_their_call_alone() {
+fn unsendable_argument_or_result_fails_only_its_rpc() {
     let plan = config(Kind::Udp).plan().clone().without("FRAG2");
     let members = cluster(&Config::from_plan(plan), 2);
     let caller = Dispatcher::builder(&members[0].ch).build();
-    let _called = Dispatcher::builder(&members[1].ch)
+    let _server = Dispatcher::builder(&members[1].ch)
         .handle_values("twice", |_: Caller, args: Vec<ObjectValue>| async move {
             let [ObjectValue::Str(s)] = &args[..] else { return Err("no text".to_owned()) };
             Ok(ObjectValue::Str(s.repeat(2)))
@@ -138,15 +139,15 @@ fn arguments_and_results_that_cannot_travel_fail_their_call_alone() {
         .build();
     let call = |s: String| -> Result<ObjectValue, RpcError> {
         let call = ValueCall::new("twice").arg(ObjectValue::Str(s));
-        let rows =
+        let responses =
             block_on(caller.call_values(members[1].ch.address(), call, CallOptions::default()))?;
-        rows.into_iter().next().expect("one row").1
+        responses.into_iter().next().expect("one response").1
     };
     for (argument, why) in [
         ("é".repeat(40_000), "80000 bytes"),
         ("é".repeat(20_000), "the result is a string"),
         ("e".repeat(40_000), "the result is over the limit"),
-        ("e".repeat(80_000), "over the limit"),
+        ("e".repeat(80_000), "exceeds the limit"),
     ] {
         let error = call(argument).expect_err("too long").to_string();
         assert!(error.contains(why), "{error}");

@@ -1,8 +1,8 @@
-//! Which part of a split group goes on, as applications see it.
+//! The primary partition (PRIMARY) through the public API.
 
 use crate::common;
 
-use common::{Kind, Member, PATIENCE, config, join, next};
+use common::{Kind, Member, TIMEOUT, config, join, next};
 use rgroups::{Config, Event, Message, PrimaryStatus, SendError, TrySendError, block_on};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ fn with_primary(minority: &str) -> Config {
         .expect("valid")
 }
 
-/// Waits until `m` says this of its view.
-fn await_primacy(m: &mut Member, wanted: PrimaryStatus) {
-    let end = Instant::now() + PATIENCE * 2;
+/// Waits until the primary status of `m` is `wanted`.
+fn await_primary_status(m: &mut Member, wanted: PrimaryStatus) {
+    let end = Instant::now() + TIMEOUT * 2;
     while m.ch.primary_status() != Some(wanted) {
         let _ = next(&mut m.events, Duration::from_millis(50));
         assert!(Instant::now() < end, "{}: {:?}, not {wanted}", m.ch.name(), m.ch.primary_status());
@@ -30,13 +30,13 @@ fn await_primacy(m: &mut Member, wanted: PrimaryStatus) {
 }
 
 fn addresses(members: &[Member]) -> Vec<SocketAddr> {
-    let physical = block_on(members[0].ch.inspect()).expect("it is open").physical;
+    let physical = block_on(members[0].ch.inspect()).expect("open").physical;
     let of = |m: &Member| physical.iter().find(|(a, _)| *a == m.ch.address()).map(|(_, at)| *at);
     members.iter().filter_map(of).collect()
 }
 
-/// Cuts the last member off.
-fn cut(members: &[Member]) {
+/// Partitions the last member from the others.
+fn isolate_last(members: &[Member]) {
     let at = addresses(members);
     let last = members.len() - 1;
     members[..last].iter().for_each(|m| m.ch.admin().block([at[last]]));
@@ -44,56 +44,58 @@ fn cut(members: &[Member]) {
 }
 
 #[test]
-fn a_minority_refuses_to_send_until_the_group_is_one_again() {
+fn minority_refuses_sends_until_the_merge() {
     let config = with_primary("refuse");
     let mut all: Vec<Member> = ["A", "B", "C"].map(|n| join(&config, n)).into();
-    all.iter_mut().for_each(|m| await_primacy(m, PrimaryStatus::Yes));
-    block_on(all[2].ch.send(Message::multicast("together"))).expect("it is primary");
+    all.iter_mut().for_each(|m| await_primary_status(m, PrimaryStatus::Yes));
+    block_on(all[2].ch.send(Message::multicast("together"))).expect("the partition is primary");
 
-    cut(&all);
-    await_primacy(&mut all[2], PrimaryStatus::Unknown);
+    isolate_last(&all);
+    await_primary_status(&mut all[2], PrimaryStatus::Unknown);
     let refused = all[2].ch.try_send(Message::multicast("perhaps"));
     assert!(matches!(refused, Err(TrySendError::NoCredits { .. })), "{refused:?}");
-    // A send waits until it is known, and is refused then.
+    // A send waits while the status is unknown, and is refused once it is `No`.
     let ch = all[2].ch.clone();
-    let waits = std::thread::spawn(move || block_on(ch.send(Message::multicast("alone"))));
-    await_primacy(&mut all[2], PrimaryStatus::No);
-    let refused = waits.join().expect("it returns");
+    let sender = std::thread::spawn(move || block_on(ch.send(Message::multicast("alone"))));
+    await_primary_status(&mut all[2], PrimaryStatus::No);
+    let refused = sender.join().expect("the send returns");
     assert!(matches!(refused, Err(SendError::NotPrimary)), "{refused:?}");
     let refused = all[2].ch.try_send(Message::multicast("alone"));
     assert!(matches!(refused, Err(TrySendError::Other(SendError::NotPrimary))), "{refused:?}");
-    await_primacy(&mut all[0], PrimaryStatus::Yes);
-    block_on(all[0].ch.send(Message::multicast("most of us"))).expect("it is primary");
+    await_primary_status(&mut all[0], PrimaryStatus::Yes);
+    block_on(all[0].ch.send(Message::multicast("most of us"))).expect("the partition is primary");
 
     all.iter().for_each(|m| m.ch.admin().heal());
-    await_primacy(&mut all[2], PrimaryStatus::Yes);
-    block_on(all[2].ch.send(Message::multicast("again"))).expect("it is primary");
+    await_primary_status(&mut all[2], PrimaryStatus::Yes);
+    block_on(all[2].ch.send(Message::multicast("again"))).expect("the partition is primary");
 }
 
 #[test]
-fn a_minority_that_is_to_leave_leaves() {
+fn minority_leaves_if_configured() {
     let config = with_primary("leave");
     let mut all: Vec<Member> = ["A", "B", "C"].map(|n| join(&config, n)).into();
-    all.iter_mut().for_each(|m| await_primacy(m, PrimaryStatus::Yes));
-    cut(&all);
-    let (mut outside, end) = (false, Instant::now() + PATIENCE * 2);
-    // What it said is read although it has left since.
+    all.iter_mut().for_each(|m| await_primary_status(m, PrimaryStatus::Yes));
+    isolate_last(&all);
+    let (mut saw_non_primary, end) = (false, Instant::now() + TIMEOUT * 2);
+    // Events queued before the member left remain readable.
     loop {
         let open = all[2].ch.is_open();
         match next(&mut all[2].events, Duration::from_millis(50)) {
-            Some(Event::Primary { primary_status: PrimaryStatus::No, .. }) => outside = true,
+            Some(Event::Primary { primary_status: PrimaryStatus::No, .. }) => {
+                saw_non_primary = true
+            }
             Some(_) => {}
             None if !open => break,
             None => {}
         }
-        assert!(Instant::now() < end, "it leaves");
+        assert!(Instant::now() < end, "the minority member leaves");
     }
-    assert!(outside, "it said so before");
-    await_primacy(&mut all[0], PrimaryStatus::Yes);
+    assert!(saw_non_primary, "the status is reported before the member leaves");
+    await_primary_status(&mut all[0], PrimaryStatus::Yes);
 }
 
 #[test]
-fn a_member_that_must_join_founds_no_group() {
+fn must_join_timeout_prevents_founding_a_group() {
     let config = config(Kind::Tcp).set("GMS", "must_join_timeout", "1s").expect("valid");
     let connect = rgroups::Channel::builder(config).name("A").connect("test");
     let error = block_on(connect).expect_err("there is no group");
@@ -101,8 +103,8 @@ fn a_member_that_must_join_founds_no_group() {
 }
 
 #[test]
-fn without_a_quorum_the_configuration_says_what_is_missing() {
-    let config = config(Kind::Tcp).insert_above("GMS", "PRIMARY").expect("it fits there");
-    let error = config.check().expect_err("nobody can guess it");
+fn missing_quorum_is_a_configuration_error() {
+    let config = config(Kind::Tcp).insert_above("GMS", "PRIMARY").expect("valid position");
+    let error = config.check().expect_err("the quorum has no default");
     assert!(error.to_string().contains("PRIMARY.quorum"), "{error}");
 }

@@ -1,9 +1,9 @@
-//! Calls of methods between members of one process.
+//! RPC between members of one process.
 #![cfg(feature = "rpc")]
 
 use crate::common;
 
-use common::{Kind, Member, PATIENCE, await_view, cluster, config, message};
+use common::{Kind, Member, TIMEOUT, await_view, cluster, config, message};
 use rgroups::rpc::{CallOptions, Caller, Dispatcher, Filter, RpcError, ValueCall, Wait};
 use rgroups::{Flags, Message, ObjectValue, SendError, block_on};
 use std::future::{Future, poll_fn};
@@ -18,20 +18,21 @@ fn members(n: usize) -> Vec<Member> {
 }
 
 fn options() -> CallOptions {
-    CallOptions { timeout: PATIENCE, ..CallOptions::default() }
+    CallOptions { timeout: TIMEOUT, ..CallOptions::default() }
 }
 
-/// Does not end, although somebody could wake it: a future that nobody can wake ends at once.
+/// Never completes. It retains its wakers, because a handler that can no longer be woken is ended
+/// immediately.
 async fn never<T>() -> T {
     static WAKERS: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
     poll_fn(|cx| {
-        WAKERS.lock().expect("nobody panics with it").push(cx.waker().clone());
+        WAKERS.lock().expect("not poisoned").push(cx.waker().clone());
         Poll::Pending
     })
     .await
 }
 
-/// A dispatcher that adds numbers, fails, panics, and never answers.
+/// Returns a dispatcher with handlers that add, fail, panic and hang.
 fn adder(m: &Member) -> Dispatcher {
     Dispatcher::builder(&m.ch)
         .handle("add", |_: Caller, (a, b): (i64, i64)| async move { Ok(a + b) })
@@ -41,11 +42,11 @@ fn adder(m: &Member) -> Dispatcher {
         .build()
 }
 
-/// What a gauge of this member says once `good` holds for it.
+/// Returns the RPC gauge `name` once `good` holds for it, or its last value on timeout.
 fn gauge(m: &Member, name: &str, good: impl Fn(u64) -> bool) -> u64 {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
-        let inspected = block_on(m.ch.inspect()).expect("it runs");
+        let inspected = block_on(m.ch.inspect()).expect("open");
         let found = inspected.counters.iter().find(|(l, n, _)| l == "RPC" && n == name);
         let value = found.expect("the gauge exists").2;
         if good(value) || Instant::now() > end {
@@ -56,30 +57,30 @@ fn gauge(m: &Member, name: &str, good: impl Fn(u64) -> bool) -> u64 {
 }
 
 #[test]
-fn a_call_to_all_has_a_value_of_each_member_in_the_order_of_the_view() {
+fn call_all_returns_responses_in_view_order() {
     for kind in [Kind::InProcess, Kind::Tcp] {
         let group = cluster(&config(kind), 3);
         let all: Vec<Dispatcher> = group.iter().map(adder).collect();
         let sums =
-            block_on(all[1].call_all::<_, i64>("add", (2i64, 3i64), options())).expect("made");
+            block_on(all[1].call_all::<_, i64>("add", (2i64, 3i64), options())).expect("sent");
         let five: Vec<_> = group.iter().map(|m| (m.ch.address(), 5)).collect();
         assert_eq!(sums.all_ok(), Ok(five));
     }
 }
 
 #[test]
-fn whoever_is_excluded_has_no_row() {
+fn excluded_targets_have_no_response() {
     let group = members(3);
     let all: Vec<Dispatcher> = group.iter().map(adder).collect();
     let exclude = vec![group[0].ch.address()];
     let options = CallOptions { exclude, ..options() };
-    let sums = block_on(all[0].call_all::<_, i64>("add", (2i64, 3i64), options)).expect("made");
+    let sums = block_on(all[0].call_all::<_, i64>("add", (2i64, 3i64), options)).expect("sent");
     let called: Vec<_> = sums.ok().map(|(m, _)| m).collect();
     assert_eq!(called, [group[1].ch.address(), group[2].ch.address()]);
 }
 
 #[test]
-fn what_goes_wrong_at_a_member_is_in_its_row() {
+fn rpc_failures_are_reported_per_member() {
     let group = members(2);
     let (a, _b) = (adder(&group[0]), adder(&group[1]));
     let to = group[1].ch.address();
@@ -91,24 +92,24 @@ fn what_goes_wrong_at_a_member_is_in_its_row() {
     assert_eq!(call("fail", "no luck"), Err(remote("no luck")));
     let unknown = RpcError::NoSuchMethod { from: to, method: "nothing".into() };
     assert_eq!(call("nothing", ""), Err(unknown));
-    let ended = "the handler ended without an answer: it panicked, or was stopped";
+    let ended = "the handler panicked or was cancelled before it responded";
     let panicked = block_on(a.call::<_, u32>(to, "panic", None::<u32>, options()));
     assert_eq!(panicked, Err(remote(ended)));
     let Err(RpcError::Remote { message, .. }) = call("add", "no pair of numbers") else {
-        panic!("it must not be read")
+        panic!("the arguments must not decode")
     };
-    assert!(message.starts_with("cannot read the arguments"), "{message}");
+    assert!(message.starts_with("failed to decode the arguments"), "{message}");
     let sum = block_on(a.call::<_, String>(to, "add", (1i64, 2i64), options()));
     assert!(matches!(sum, Err(RpcError::Decode { .. })), "{sum:?}");
-    let stranger = members(1)[0].ch.address();
-    let sum = block_on(a.call::<_, i64>(stranger, "add", (1i64, 2i64), options()));
-    assert_eq!(sum, Err(RpcError::NotMember(stranger)));
-    // After all of it the member answers as before.
+    let non_member = members(1)[0].ch.address();
+    let sum = block_on(a.call::<_, i64>(non_member, "add", (1i64, 2i64), options()));
+    assert_eq!(sum, Err(RpcError::NotMember(non_member)));
+    // The server still responds after all of these failures.
     assert_eq!(block_on(a.call::<_, i64>(to, "add", (1i64, 2i64), options())), Ok(3));
 }
 
 #[test]
-fn a_member_without_handlers_says_that_it_has_no_such_method() {
+fn member_without_handlers_returns_no_such_method() {
     let group = members(2);
     let a = adder(&group[0]);
     let to = group[1].ch.address();
@@ -119,27 +120,27 @@ fn a_member_without_handlers_says_that_it_has_no_such_method() {
     assert_eq!(block_on(a.call::<_, i64>(to, "add", (1i64, 2i64), options())), Ok(3));
     drop(b);
     let sum = block_on(a.call::<_, i64>(to, "add", (1i64, 2i64), options()));
-    assert_eq!(sum, Err(unknown), "the handlers went with their dispatcher");
+    assert_eq!(sum, Err(unknown), "handlers are dropped with their dispatcher");
 }
 
-/// A handler that calls the other member, which calls back, and so on; one thread each.
+/// Returns a single-threaded dispatcher whose handler calls its client back recursively.
 fn deep(m: &Member) -> Dispatcher {
     Dispatcher::builder(&m.ch)
         .threads(1)
-        .handle("deep", |who: Caller, left: u32| async move {
+        .handle("deep", |caller: Caller, left: u32| async move {
             if left == 0 {
                 return Ok(0u32);
             }
-            let options = CallOptions { timeout: who.remaining(), ..CallOptions::default() };
-            let rpc = who.dispatcher().ok_or("the dispatcher is gone")?;
-            let below = rpc.call::<_, u32>(who.from, "deep", left - 1, options).await;
+            let options = CallOptions { timeout: caller.remaining(), ..CallOptions::default() };
+            let rpc = caller.dispatcher().ok_or("the dispatcher is gone")?;
+            let below = rpc.call::<_, u32>(caller.from, "deep", left - 1, options).await;
             below.map(|n| n + 1).map_err(|e| e.to_string())
         })
         .build()
 }
 
 #[test]
-fn nested_calls_of_any_depth_end_with_one_thread_each() {
+fn nested_rpcs_complete_with_one_thread_per_member() {
     let group = members(2);
     let (a, _b) = (deep(&group[0]), deep(&group[1]));
     let to = group[1].ch.address();
@@ -147,11 +148,11 @@ fn nested_calls_of_any_depth_end_with_one_thread_each() {
 }
 
 #[test]
-fn calls_of_one_member_run_at_the_same_time() {
+fn rpcs_from_one_client_run_concurrently() {
     const CALLS: usize = 5;
     let group = members(2);
     let together = Arc::new(tokio::sync::Barrier::new(CALLS));
-    // None of them ends before all have begun.
+    // No handler finishes before all have started.
     let handler = move |_: Caller, n: u32| {
         let together = Arc::clone(&together);
         async move {
@@ -169,12 +170,12 @@ fn calls_of_one_member_run_at_the_same_time() {
         })
         .collect();
     for (n, call) in calls.into_iter().enumerate() {
-        assert_eq!(call.join().expect("it ends"), Ok(n as u32));
+        assert_eq!(call.join().expect("the thread finishes"), Ok(n as u32));
     }
 }
 
 #[test]
-fn a_call_ends_at_its_deadline_whatever_the_handler_does() {
+fn rpc_times_out_if_the_handler_hangs() {
     let group = members(2);
     let (a, b) = (adder(&group[0]), adder(&group[1]));
     let to = group[1].ch.address();
@@ -185,11 +186,11 @@ fn a_call_ends_at_its_deadline_whatever_the_handler_does() {
     assert_eq!(outcome, Err(RpcError::Timeout { from: to, sent: true }));
     assert!(began.elapsed() >= timeout);
     let sum = block_on(b.call::<_, i64>(to, "add", (1i64, 2i64), options()));
-    assert_eq!(sum, Ok(3), "others are not held up");
+    assert_eq!(sum, Ok(3), "other RPCs are not blocked");
 }
 
 #[test]
-fn a_call_that_waits_for_the_first_value_does_not_wait_for_the_rest() {
+fn wait_first_does_not_await_other_responses() {
     let group = members(3);
     let a = adder(&group[0]);
     let hangs = |m: &Member| {
@@ -198,7 +199,7 @@ fn a_call_that_waits_for_the_first_value_does_not_wait_for_the_rest() {
     };
     let _others = (hangs(&group[1]), hangs(&group[2]));
     let first = CallOptions { wait: Wait::First, ..options() };
-    let sums = block_on(a.call_all::<_, i64>("add", (1i64, 2i64), first)).expect("made");
+    let sums = block_on(a.call_all::<_, i64>("add", (1i64, 2i64), first)).expect("sent");
     assert_eq!(sums.of(group[0].ch.address()), Some(&Ok(3)));
     let other = group[1].ch.address();
     assert_eq!(sums.of(other), Some(&Err(RpcError::NotAwaited(other))));
@@ -206,7 +207,7 @@ fn a_call_that_waits_for_the_first_value_does_not_wait_for_the_rest() {
 }
 
 #[test]
-fn a_call_that_is_dropped_is_over() {
+fn dropping_an_rpc_future_cancels_it() {
     let group = members(2);
     let (a, _b) = (adder(&group[0]), adder(&group[1]));
     let to = group[1].ch.address();
@@ -221,7 +222,7 @@ fn a_call_that_is_dropped_is_over() {
 }
 
 #[test]
-fn closing_the_channel_ends_its_calls() {
+fn closing_the_channel_fails_its_rpcs() {
     let group = members(2);
     let (a, _b) = (adder(&group[0]), adder(&group[1]));
     let to = group[1].ch.address();
@@ -229,13 +230,13 @@ fn closing_the_channel_ends_its_calls() {
     let call = std::thread::spawn(move || block_on(rpc.call::<_, ()>(to, "hang", (), options())));
     assert_eq!(gauge(&group[1], "requests_running", |n| n == 1), 1);
     block_on(group[0].ch.clone().close()).expect("leaves");
-    assert_eq!(call.join().expect("it ends"), Err(RpcError::Send(SendError::Closed)));
+    assert_eq!(call.join().expect("the thread finishes"), Err(RpcError::Send(SendError::Closed)));
     let after = block_on(a.call::<_, ()>(to, "hang", (), options()));
     assert_eq!(after, Err(RpcError::Send(SendError::Closed)));
 }
 
 #[test]
-fn a_target_that_leaves_ends_the_call_with_left() {
+fn rpc_fails_with_left_if_the_target_leaves() {
     let group = members(2);
     let (a, _b) = (adder(&group[0]), adder(&group[1]));
     let to = group[1].ch.address();
@@ -243,11 +244,11 @@ fn a_target_that_leaves_ends_the_call_with_left() {
     let call = std::thread::spawn(move || block_on(rpc.call::<_, ()>(to, "hang", (), options())));
     assert_eq!(gauge(&group[1], "requests_running", |n| n == 1), 1);
     block_on(group[1].ch.clone().close()).expect("leaves");
-    assert_eq!(call.join().expect("it ends"), Err(RpcError::Left(to)));
+    assert_eq!(call.join().expect("the thread finishes"), Err(RpcError::Left(to)));
 }
 
 #[test]
-fn messages_that_are_no_calls_come_as_events_and_calls_do_not() {
+fn rpcs_do_not_appear_as_message_events() {
     let mut group = members(2);
     let (a, _b) = (adder(&group[0]), adder(&group[1]));
     let to = group[1].ch.address();
@@ -257,7 +258,7 @@ fn messages_that_are_no_calls_come_as_events_and_calls_do_not() {
 }
 
 #[test]
-fn values_of_jgroups_go_to_and_fro() {
+fn jgroups_values_round_trip_through_rpc() {
     let group = members(2);
     let echo = |m: &Member| {
         let first = |_: Caller, args: Vec<ObjectValue>| async move {
@@ -278,17 +279,17 @@ fn values_of_jgroups_go_to_and_fro() {
     ];
     for value in values {
         for call in [ValueCall::new("echo"), ValueCall::new(7i16)] {
-            let rows = block_on(a.call_values(to, call.arg(value.clone()), options()));
-            assert_eq!(rows.expect("made").of(to), Some(&Ok(value.clone())));
+            let responses = block_on(a.call_values(to, call.arg(value.clone()), options()));
+            assert_eq!(responses.expect("sent").of(to), Some(&Ok(value.clone())));
         }
     }
-    let rows = block_on(a.call_values(to, ValueCall::new("echo"), options())).expect("made");
+    let responses = block_on(a.call_values(to, ValueCall::new("echo"), options())).expect("sent");
     let remote = RpcError::Remote { from: to, class: None, message: "no argument".into() };
-    assert_eq!(rows.of(to), Some(&Err(remote)));
+    assert_eq!(responses.of(to), Some(&Err(remote)));
 }
 
 #[test]
-fn handlers_can_run_on_an_executor_of_the_program() {
+fn handlers_can_run_on_a_custom_executor() {
     let group = members(1);
     let started = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&started);
@@ -305,7 +306,7 @@ fn handlers_can_run_on_an_executor_of_the_program() {
 }
 
 #[test]
-fn handlers_on_the_thread_of_the_channel_run_in_order_and_may_call_others() {
+fn channel_thread_handlers_run_in_order_and_may_nest() {
     let group = members(2);
     let to = group[1].ch.address();
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -314,28 +315,28 @@ fn handlers_on_the_thread_of_the_channel_run_in_order_and_may_call_others() {
     let _b = Dispatcher::builder(&group[1].ch)
         .handle("note", move |_: Caller, n: u32| {
             let thread = std::thread::current().name().map(str::to_owned);
-            noted.lock().expect("nobody panics with it").push((n, thread));
+            noted.lock().expect("not poisoned").push((n, thread));
             async { Ok(()) }
         })
-        .handle("sum", |who: Caller, pair: (i64, i64)| async move {
-            let rpc = who.dispatcher().expect("it is there");
-            rpc.call::<_, i64>(who.from, "add", pair, options()).await.map_err(|e| e.to_string())
+        .handle("sum", |caller: Caller, pair: (i64, i64)| async move {
+            let rpc = caller.dispatcher().expect("the dispatcher exists");
+            rpc.call::<_, i64>(caller.from, "add", pair, options()).await.map_err(|e| e.to_string())
         })
         .on_channel_thread()
         .build();
     for n in 0..20u32 {
         assert_eq!(block_on(a.call::<_, ()>(to, "note", n, options())), Ok(()));
     }
-    let seen = seen.lock().expect("nobody panics with it");
+    let seen = seen.lock().expect("not poisoned");
     assert!(seen.iter().map(|(n, _)| *n).eq(0..20), "{seen:?}");
-    // A channel's thread has its name; those of handlers are called after what they do.
+    // A channel's thread is named after the channel; pool threads are named "rgroups handler".
     let of_channel = |t: &Option<String>| t.as_deref().is_some_and(|t| t != "rgroups handler");
     assert!(seen.iter().all(|(_, t)| of_channel(t)), "{seen:?}");
     assert_eq!(block_on(a.call::<_, i64>(to, "sum", (2i64, 3i64), options())), Ok(5));
 }
 
 #[test]
-fn a_member_leaves_when_its_last_handle_is_dropped_although_it_had_handlers() {
+fn dropping_the_last_dispatcher_leaves_the_group() {
     let mut group = members(2);
     let b = deep(&group[1]);
     drop(group.pop());
@@ -345,15 +346,15 @@ fn a_member_leaves_when_its_last_handle_is_dropped_although_it_had_handlers() {
     await_view(&mut group[0], |v| v.members().len() == 1);
 }
 
-/// The time that a call may take begins when it is made, not when the member gets round to it.
+/// The timeout starts when the RPC is issued, not when the driver processes it.
 #[test]
-fn a_call_that_waited_for_the_driver_is_late_when_its_caller_says_so() {
+fn rpc_timeout_includes_time_in_the_command_queue() {
     let builder = rgroups::Channel::builder(config(Kind::InProcess)).name("A");
     let (mut pump, _events) = builder.connect_pumped("test").expect("prepared");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let ch = loop {
         pump.pump(Duration::from_millis(5));
-        assert!(Instant::now() < end, "it joins");
+        assert!(Instant::now() < end, "joins");
         if let Some(ch) = pump.channel() {
             break ch;
         }
@@ -368,13 +369,15 @@ fn a_call_that_waited_for_the_driver_is_late_when_its_caller_says_so() {
     assert!(call.as_mut().poll(&mut cx).is_pending());
     std::thread::sleep(timeout);
     assert!((0..3).all(|_| pump.pump(Duration::ZERO)));
-    let Poll::Ready(Ok(rows)) = call.as_mut().poll(&mut cx) else { panic!("it waits on") };
-    let rows: Vec<_> = rows.iter().map(|(_, row)| row.is_err()).collect();
-    assert_eq!(rows, [true]);
+    let Poll::Ready(Ok(responses)) = call.as_mut().poll(&mut cx) else {
+        panic!("the RPC has not timed out")
+    };
+    let responses: Vec<_> = responses.iter().map(|(_, response)| response.is_err()).collect();
+    assert_eq!(responses, [true]);
 }
 
 #[test]
-fn only_values_that_the_filter_accepts_end_a_call_and_one_that_rejects_all_does_not_hang() {
+fn filter_selects_responses_and_may_reject_all() {
     let group = members(3);
     let rank = |(m, n): (&Member, u32)| {
         Dispatcher::builder(&m.ch)
@@ -389,26 +392,25 @@ fn only_values_that_the_filter_accepts_end_a_call_and_one_that_rejects_all_does_
     };
     assert_eq!(call(Wait::First, |n| n == 2).into_first(), Some((group[2].ch.address(), 2)));
     assert_eq!(call(Wait::Majority, |n| n > 0).ok().count(), 2);
-    for rows in
-        [call(Wait::First, |_| false), call(Wait::All, |_| panic!("a filter with a defect"))]
+    for responses in [call(Wait::First, |_| false), call(Wait::All, |_| panic!("a faulty filter"))]
     {
-        assert_eq!(rows.errors().filter(|(m, e)| **e == RpcError::Rejected(*m)).count(), 3);
+        assert_eq!(responses.errors().filter(|(m, e)| **e == RpcError::Rejected(*m)).count(), 3);
     }
 }
 
 #[test]
-fn in_order_the_calls_of_a_member_wait_for_each_other_unless_they_are_out_of_band() {
+fn in_order_serializes_rpcs_per_client_except_oob() {
     let group = members(2);
     let shared = Arc::new((tokio::sync::Notify::new(), Mutex::new(Vec::new())));
-    let there = Arc::clone(&shared);
+    let captured = Arc::clone(&shared);
     let handler = move |_: Caller, n: u32| {
-        let there = Arc::clone(&there);
+        let captured = Arc::clone(&captured);
         async move {
             if n == 0 {
-                there.0.notified().await;
+                captured.0.notified().await;
             }
-            assert_ne!(n, 2, "a handler with a defect holds nobody up");
-            there.1.lock().expect("not poisoned").push(n);
+            assert_ne!(n, 2, "a faulty handler must not block later RPCs");
+            captured.1.lock().expect("not poisoned").push(n);
             Ok(())
         }
     };

@@ -1,4 +1,4 @@
-//! The state of one member comes to another, on every transport.
+//! State transfer, tested on every transport.
 
 use crate::common;
 
@@ -12,11 +12,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// Long enough for a machine that is busy with other tests.
-const LONG: Duration = Duration::from_secs(30);
+/// A timeout that tolerates a machine loaded by other tests.
+const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads the events of `m` until the channel closes: appends the first byte of every message to its
-/// state and gives that to whoever asks.
+/// Runs `m` as a state provider until its channel closes. The state is the first byte of each
+/// received message.
 fn serve(mut m: Member) -> thread::JoinHandle<Vec<u8>> {
     thread::spawn(move || {
         let mut state = Vec::new();
@@ -24,7 +24,7 @@ fn serve(mut m: Member) -> thread::JoinHandle<Vec<u8>> {
             match ev {
                 Event::Message(msg) => state.push(msg.bytes().expect("bytes")[0]),
                 Event::StateRequested(r) => {
-                    // The other member may have gone meanwhile.
+                    // The requester may have left in the meantime.
                     let _ = block_on(r.send(state.clone()));
                 }
                 _ => {}
@@ -34,7 +34,7 @@ fn serve(mut m: Member) -> thread::JoinHandle<Vec<u8>> {
     })
 }
 
-fn a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after(kind: Kind) {
+fn state_and_later_messages_form_a_gapless_history(kind: Kind) {
     let config = config(kind);
     let a = join(&config, "A");
     let ch = a.ch.clone();
@@ -50,13 +50,16 @@ fn a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after(kind: Kind) {
     });
     let builder = Channel::builder(config).name("B");
     let (b, mut events, state) =
-        block_on(builder.connect_with_state("test", LONG)).expect("joins with the state");
-    let state = state.expect("A has one");
+        block_on(builder.connect_with_state("test", STATE_TIMEOUT)).expect("joins with the state");
+    let state = state.expect("A provides a state");
     assert_eq!(state.provider(), ch.address());
     let mut known = state.into_bytes().to_vec();
-    assert!(matches!(next(&mut events, LONG), Some(Event::View(_))), "the view comes first");
+    assert!(
+        matches!(next(&mut events, STATE_TIMEOUT), Some(Event::View(_))),
+        "the view comes first"
+    );
     while known.len() < 251 {
-        if let Event::Message(m) = next(&mut events, LONG).expect("it goes on") {
+        if let Event::Message(m) = next(&mut events, STATE_TIMEOUT).expect("an event") {
             known.push(m.bytes().expect("bytes")[0]);
         }
     }
@@ -67,13 +70,13 @@ fn a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after(kind: Kind) {
     assert_eq!(served.join().expect("served").len(), 251);
 }
 
-fn a_large_state_arrives_whole(kind: Kind) {
+fn large_state_arrives_intact(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
     let (b, mut a) = (members.remove(1), members.remove(0));
     let large: Bytes = (0..20_000_000u32).map(|n| (n >> 7) as u8).collect::<Vec<u8>>().into();
     let expected = large.clone();
     let provider = thread::spawn(move || {
-        while let Some(ev) = next(&mut a.events, LONG) {
+        while let Some(ev) = next(&mut a.events, STATE_TIMEOUT) {
             if let Event::StateRequested(r) = ev {
                 block_on(r.send(large)).expect("sent");
                 break;
@@ -81,44 +84,46 @@ fn a_large_state_arrives_whole(kind: Kind) {
         }
         a
     });
-    let state = block_on(b.ch.fetch_state(None, LONG)).expect("a state").expect("of A");
+    let state =
+        block_on(b.ch.fetch_state(None, STATE_TIMEOUT)).expect("a state").expect("provided by A");
     assert!(state.bytes() == &expected, "{} bytes", state.bytes().len());
     provider.join().expect("provided");
 }
 
 mod over_udp {
     #[test]
-    fn a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after() {
-        super::a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after(super::Kind::Udp);
+    fn state_and_later_messages_form_a_gapless_history() {
+        super::state_and_later_messages_form_a_gapless_history(super::Kind::Udp);
     }
 
     #[test]
-    fn a_large_state_arrives_whole() {
-        super::a_large_state_arrives_whole(super::Kind::Udp);
+    fn large_state_arrives_intact() {
+        super::large_state_arrives_intact(super::Kind::Udp);
     }
 }
 
 mod over_tcp {
     #[test]
-    fn a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after() {
-        super::a_joiner_has_what_was_sent_before_and_gets_what_is_sent_after(super::Kind::Tcp);
+    fn state_and_later_messages_form_a_gapless_history() {
+        super::state_and_later_messages_form_a_gapless_history(super::Kind::Tcp);
     }
 
     #[test]
-    fn a_large_state_arrives_whole() {
-        super::a_large_state_arrives_whole(super::Kind::Tcp);
+    fn large_state_arrives_intact() {
+        super::large_state_arrives_intact(super::Kind::Tcp);
     }
 }
 
 #[test]
 fn the_first_member_gets_no_state() {
     let builder = Channel::builder(config(Kind::InProcess)).name("A");
-    let (_a, _events, state) = blocking::connect_with_state(builder, "test", LONG).expect("joins");
+    let (_a, _events, state) =
+        blocking::connect_with_state(builder, "test", STATE_TIMEOUT).expect("joins");
     assert_eq!(state, None);
 }
 
 #[test]
-fn what_was_unread_and_is_in_the_state_is_not_read_any_more() {
+fn unread_messages_covered_by_the_state_are_dropped() {
     let mut members = cluster(&config(Kind::InProcess), 2);
     let (mut b, a) = (members.remove(1), members.remove(0));
     let ch = a.ch.clone();
@@ -126,11 +131,12 @@ fn what_was_unread_and_is_in_the_state_is_not_read_any_more() {
     for n in 0..10u8 {
         block_on(ch.send(Message::multicast(vec![n]))).expect("sent");
     }
-    // B reads one of them, and has the others at hand, before it asks.
+    // Before it requests the state, B reads one message and leaves the others queued.
     assert_eq!(message(&mut b).bytes().map(|b| b[0]), Some(0));
     let to_b = Message::unicast(b.ch.address(), "after them");
     block_on(ch.send(to_b)).expect("sent");
-    let state = block_on(b.ch.fetch_state(None, LONG)).expect("a state").expect("of A");
+    let state =
+        block_on(b.ch.fetch_state(None, STATE_TIMEOUT)).expect("a state").expect("provided by A");
     let known = state.into_bytes();
     assert!(known.len() >= 10, "{known:?}");
     block_on(ch.send(Message::multicast(vec![99]))).expect("sent");
@@ -154,12 +160,12 @@ fn a_state_that_arrives_for_a_dropped_reader_is_reported() {
     let contiguous = AckOptions { level: SyncLevel::OnContiguous, ..AckOptions::default() };
     block_on(ch.send_and_wait(Message::multicast(vec![2]), contiguous)).expect("sent");
 
-    let mut reader = b.ch.fetch_state_stream(None, LONG).expect("open");
+    let mut reader = b.ch.fetch_state_stream(None, STATE_TIMEOUT).expect("open");
     // With STATE_TRANSFER the first part is returned only after the transfer has completed.
     assert!(block_on(reader.next()).expect("a state").is_some());
     drop(reader);
     loop {
-        match next(&mut b.events, LONG).expect("an event") {
+        match next(&mut b.events, STATE_TIMEOUT).expect("an event") {
             Event::StateDiscarded => break,
             Event::Message(m) => panic!("{m:?} is in the state"),
             _ => {}
@@ -168,48 +174,51 @@ fn a_state_that_arrives_for_a_dropped_reader_is_reported() {
 }
 
 #[test]
-fn an_application_that_ignores_the_question_is_named() {
+fn error_names_provider_that_ignores_the_request() {
     let members = cluster(&config(Kind::InProcess), 2);
     let [mut a, b]: [Member; 2] = members.try_into().expect("two");
     let alone = |ev: &Event| matches!(ev, Event::View(v) if v.members().len() == 1);
     let ignores =
-        thread::spawn(move || while next(&mut a.events, LONG).is_some_and(|ev| !alone(&ev)) {});
-    let failed = block_on(b.ch.fetch_state(None, LONG)).expect_err("nobody has a state");
+        thread::spawn(
+            move || while next(&mut a.events, STATE_TIMEOUT).is_some_and(|ev| !alone(&ev)) {},
+        );
+    let failed =
+        block_on(b.ch.fetch_state(None, STATE_TIMEOUT)).expect_err("no member provides a state");
     let StateError::NoProvider { tried, .. } = &failed else { panic!("{failed}") };
     assert_eq!(tried[0].name, "A");
-    assert!(failed.to_string().contains("A: its application does not answer"), "{failed}");
+    assert!(failed.to_string().contains("A: its application did not respond"), "{failed}");
     drop(b);
-    ignores.join().expect("it read");
+    ignores.join().expect("the reader finishes");
 }
 
 #[test]
-fn a_call_ends_after_its_time() {
+fn state_fetch_times_out() {
     let members = cluster(&config(Kind::InProcess), 2);
-    let asked = block_on(members[1].ch.fetch_state(None, Duration::from_millis(200)));
-    let failed = asked.expect_err("A does not read its events");
-    assert!(failed.to_string().contains("A: no answer"), "{failed}");
+    let result = block_on(members[1].ch.fetch_state(None, Duration::from_millis(200)));
+    let failed = result.expect_err("A does not read its events");
+    assert!(failed.to_string().contains("A: no response"), "{failed}");
 }
 
 #[test]
-fn a_call_ends_when_the_channel_closes() {
+fn state_fetch_fails_when_the_channel_closes() {
     let mut members = cluster(&config(Kind::InProcess), 2);
     let b = members.remove(1);
     let ch = b.ch.clone();
-    let asking = thread::spawn(move || block_on(ch.fetch_state(None, LONG)));
+    let requester = thread::spawn(move || block_on(ch.fetch_state(None, STATE_TIMEOUT)));
     block_on(b.ch.close()).expect("left");
-    assert_eq!(asking.join().expect("it ends"), Err(StateError::Closed));
+    assert_eq!(requester.join().expect("the thread finishes"), Err(StateError::Closed));
 }
 
-/// A receiver whose state is a list of first bytes.
+/// A receiver whose state is the first byte of each message.
 struct List {
     state: Vec<u8>,
-    told: mpsc::Sender<Vec<u8>>,
+    updates: mpsc::Sender<Vec<u8>>,
 }
 
 impl Receiver for List {
     async fn message(&mut self, m: Message) {
         self.state.push(m.bytes().expect("bytes")[0]);
-        let _ = self.told.send(self.state.clone());
+        let _ = self.updates.send(self.state.clone());
     }
 
     async fn get_state(&mut self, request: StateResponder) {
@@ -222,24 +231,25 @@ impl Receiver for List {
 }
 
 #[test]
-fn receivers_give_and_take_states() {
+fn receivers_provide_and_install_state() {
     let config = config(Kind::InProcess);
     let connect = |name: &str| {
-        let (told, hears) = mpsc::channel();
+        let (updates, observed) = mpsc::channel();
         let builder = Channel::builder(config.clone()).name(name);
-        let receiver = List { state: Vec::new(), told };
-        (block_on(builder.connect_with("test", receiver)).expect("joins"), hears)
+        let receiver = List { state: Vec::new(), updates };
+        (block_on(builder.connect_with("test", receiver)).expect("joins"), observed)
     };
     let (a, at_a) = connect("A");
     for n in [1, 2] {
         block_on(a.send(Message::multicast(vec![n]))).expect("sent");
     }
-    while at_a.recv_timeout(LONG).expect("it hears itself") != [1, 2] {}
+    while at_a.recv_timeout(STATE_TIMEOUT).expect("A receives its own messages") != [1, 2] {}
     let (b, at_b) = connect("B");
-    let state = block_on(b.fetch_state(None, LONG)).expect("a state").expect("of A");
+    let state =
+        block_on(b.fetch_state(None, STATE_TIMEOUT)).expect("a state").expect("provided by A");
     assert_eq!(state.bytes()[..], [1, 2]);
     block_on(a.send(Message::multicast(vec![3]))).expect("sent");
-    assert_eq!(at_b.recv_timeout(LONG).expect("it hears"), [1, 2, 3]);
+    assert_eq!(at_b.recv_timeout(STATE_TIMEOUT).expect("B receives the message"), [1, 2, 3]);
     for ch in [b, a] {
         block_on(ch.close()).expect("left");
     }

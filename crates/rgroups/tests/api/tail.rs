@@ -1,8 +1,8 @@
-//! The last messages of a member that is gone, as the application sees it.
+//! The tail of a crashed member through the public API.
 
 use crate::common;
 
-use common::{Kind, PATIENCE, await_view, config, join, next};
+use common::{Kind, TIMEOUT, await_view, config, join, next};
 use rgroups::{Channel, Config, Event, Events, Pump, View};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 fn pumped(config: &Config, name: &str) -> (Pump, Events) {
     let builder = Channel::builder(config.clone()).name(name);
-    let (mut pump, events) = builder.connect_pumped("test").expect("begins");
-    let end = Instant::now() + PATIENCE;
+    let (mut pump, events) = builder.connect_pumped("test").expect("prepared");
+    let end = Instant::now() + TIMEOUT;
     while pump.channel().is_none() {
         pump.pump(Duration::from_millis(5));
         assert!(Instant::now() < end, "{name} joins");
@@ -20,16 +20,17 @@ fn pumped(config: &Config, name: &str) -> (Pump, Events) {
 }
 
 #[test]
-fn a_survivor_that_does_not_answer_makes_the_tail_unknown_and_the_application_is_told() {
-    // On a busy host somebody else may be late as well, and the frozen one be excluded first.
-    assert!((0..3).any(|_| told_of_a_crash_beside_a_frozen_member()));
+fn unresponsive_survivor_causes_flush_incomplete() {
+    // Retry: on a busy host another member may also be late, or the paused member may be excluded
+    // first.
+    assert!((0..3).any(|_| crash_with_paused_survivor()));
 }
 
-/// A crashes while C is frozen. Whether B is told that the tail of A is unknown.
-fn told_of_a_crash_beside_a_frozen_member() -> bool {
+/// Crashes A while C is paused. Returns whether B receives `FlushIncomplete` for A.
+fn crash_with_paused_survivor() -> bool {
     let config = config(Kind::Tcp);
     let (mut a, a_events) = pumped(&config, "A");
-    let gone = a.channel().expect("it has joined").address();
+    let departed = a.channel().expect("joined").address();
     let crash = Arc::new(AtomicBool::new(false));
     let crashed = Arc::clone(&crash);
     let a = std::thread::spawn(move || {
@@ -38,23 +39,23 @@ fn told_of_a_crash_beside_a_frozen_member() -> bool {
         }
     });
     let mut b = join(&config, "B");
-    let (frozen, c_events) = pumped(&config, "C");
-    // From here on nobody runs C. D watches A, and A is dropped where it is.
+    let (paused, c_events) = pumped(&config, "C");
+    // C is not pumped from here on. D monitors A, which is dropped without leaving.
     let d = join(&config, "D");
-    let whole = |v: &View| v.members().len() == 4;
-    assert!(whole(&await_view(&mut b, whole)));
+    let complete = |v: &View| v.members().len() == 4;
+    assert!(complete(&await_view(&mut b, complete)));
     std::thread::sleep(Duration::from_millis(500));
     crash.store(true, Ordering::Relaxed);
-    a.join().expect("it only pumps");
-    let mut told = false;
+    a.join().expect("the pump thread finishes");
+    let mut reported = false;
     loop {
-        match next(&mut b.events, PATIENCE) {
-            Some(Event::FlushIncomplete { of }) => told |= of == [gone],
-            Some(Event::View(v)) if !v.members().contains(&gone) => break,
+        match next(&mut b.events, TIMEOUT) {
+            Some(Event::FlushIncomplete { of }) => reported |= of == [departed],
+            Some(Event::View(v)) if !v.members().contains(&departed) => break,
             Some(_) => {}
             None => break,
         }
     }
-    drop((a_events, c_events, frozen, d));
-    told
+    drop((a_events, c_events, paused, d));
+    reported
 }

@@ -1,4 +1,4 @@
-//! Clusters for tests: on loopback or in memory, each test in a network of its own.
+//! Test clusters on the loopback interface or in process. Each test gets an isolated network.
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -16,14 +16,14 @@ pub(crate) enum Kind {
     InProcess,
 }
 
-/// A member and what it hears.
+/// A member's channel and event stream.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) ch: Channel,
     pub(crate) events: Events,
 }
 
-/// A configuration that reaches no other test.
+/// Returns a configuration that is isolated from other tests.
 pub(crate) fn config(kind: Kind) -> Config {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let n = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -51,7 +51,7 @@ pub(crate) fn config(kind: Kind) -> Config {
     }
 }
 
-/// Members named A, B, C… that all have the view of all.
+/// Starts `n` members named A, B, C and D, and waits until each has installed the full view.
 pub(crate) fn cluster(config: &Config, n: usize) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for name in ["A", "B", "C", "D"].iter().take(n) {
@@ -69,7 +69,7 @@ pub(crate) fn join(config: &Config, name: &str) -> Member {
     Member { ch, events }
 }
 
-/// The next event, if there is one within this time.
+/// Returns the next event, or `None` if there is none `within` the given time.
 pub(crate) fn next(events: &mut Events, within: Duration) -> Option<Event> {
     let end = Instant::now() + within;
     loop {
@@ -83,26 +83,26 @@ pub(crate) fn next(events: &mut Events, within: Duration) -> Option<Event> {
 
 pub(crate) fn await_view(m: &mut Member, wanted: impl Fn(&View) -> bool) -> View {
     loop {
-        match next(&mut m.events, PATIENCE) {
+        match next(&mut m.events, TIMEOUT) {
             Some(Event::View(v)) if wanted(&v) => return v,
             Some(_) => {}
-            None => panic!("{} has no such view, but {}", m.ch.name(), m.ch.describe(&m.ch.view())),
+            None => panic!("{} timed out in view {}", m.ch.name(), m.ch.describe(&m.ch.view())),
         }
     }
 }
 
-/// The next message, whatever else happens.
+/// Returns the next message, skipping other events.
 pub(crate) fn message(m: &mut Member) -> Message {
     loop {
-        match next(&mut m.events, PATIENCE) {
+        match next(&mut m.events, TIMEOUT) {
             Some(Event::Message(msg)) => return msg,
             Some(_) => {}
-            None => panic!("{} hears nothing", m.ch.name()),
+            None => panic!("{} received no message", m.ch.name()),
         }
     }
 }
 
-/// So many messages, as (sender, number).
+/// Receives `count` messages and returns the sender and test number of each.
 pub(crate) fn numbers(m: &mut Member, count: usize) -> Vec<(Address, u32)> {
     (0..count).map(|_| number(&message(m))).collect()
 }
@@ -113,7 +113,7 @@ pub(crate) fn number(m: &Message) -> (Address, u32) {
     (m.source().expect("a source"), u32::from_be_bytes(head))
 }
 
-/// A message that begins with a number.
+/// Returns a payload of `len` bytes (at least 4) that starts with the test number `n`.
 pub(crate) fn numbered(n: u32, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len.max(4)];
     bytes[..4].copy_from_slice(&n.to_be_bytes());

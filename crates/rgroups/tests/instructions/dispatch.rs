@@ -1,4 +1,4 @@
-//! What the run loop costs by itself: stacks of layers that do nothing (decision 047).
+//! Measures the overhead of the stack's dispatch loop, using no-op layers (decision 047).
 
 use super::{CLUSTER, SRC, measured};
 use rgroups_core::plan::StackPlan;
@@ -8,11 +8,12 @@ use rgroups_core::{
 };
 use std::time::{Duration, Instant};
 
-/// Messages down, or batches up.
+/// The number of messages sent down, or of batches delivered up.
 const TIMES: u64 = 1000;
 const BATCH: u64 = 32;
 
-/// At the top it sends a message for every command, at the bottom a batch for every turn.
+/// A no-op layer. The top one sends a message per command; the bottom one delivers a batch per
+/// turn.
 #[derive(Debug)]
 struct Idle {
     interests: Interests,
@@ -46,12 +47,13 @@ impl Protocol for Idle {
     }
 }
 
-/// Sixteen layers that look at everything, and the one where a message begins.
-pub(crate) fn sixteen() -> Vec<Interests> {
+/// Returns the interests of 16 layers that see all traffic, plus the layer that originates
+/// messages.
+pub(crate) fn sixteen_layers() -> Vec<Interests> {
     vec![Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() }; 17]
 }
 
-/// What the layers of the default stack look at.
+/// Returns the interests of the layers of the default UDP stack.
 pub(crate) fn udp() -> Vec<Interests> {
     StackPlan::udp().build().expect("a valid plan").iter().map(|l| l.spec().interests).collect()
 }
@@ -82,27 +84,28 @@ fn timed(mut once: impl FnMut()) -> Duration {
     began.elapsed()
 }
 
-/// How many messages, in how long, from the command on.
+/// Sends messages down the stack. Returns their number and the time taken, including command
+/// dispatch.
 pub(crate) fn down(interests: &[Interests]) -> (u64, Duration) {
     let mut stack = stack(interests, Vec::new());
     (TIMES, timed(|| stack.submit(Time::ZERO, Command::Cancel(OpId(0)))))
 }
 
-/// The same up to the application's queue.
+/// Delivers batches up to the event queue. Returns the number of messages and the time taken.
 pub(crate) fn up() -> (u64, Duration) {
     let mut batch = Batch::new(SRC, true, false);
     (0..BATCH).for_each(|_| batch.push(Message::default()));
-    let mut stack = stack(&sixteen(), vec![batch; TIMES as usize]);
+    let mut stack = stack(&sixteen_layers(), vec![batch; TIMES as usize]);
     (TIMES * BATCH, timed(|| stack.end_turn(Time::ZERO)))
 }
 
-/// Times depend on the machine, so they are told and not compared.
+/// Prints wall-clock times. They depend on the machine, so they are not asserted.
 pub(crate) fn print_times() {
     let best = |load: fn() -> (u64, Duration)| {
         let each = (0..20).map(|_| load()).map(|(n, took)| took.as_nanos() as f64 / n as f64);
         each.fold(f64::MAX, f64::min)
     };
-    println!("{:7.1} ns down 16 layers (gate: 150)", best(|| down(&sixteen())));
-    println!("{:7.1} ns down those of udp.xml (gate: 60)", best(|| down(&udp())));
+    println!("{:7.1} ns down 16 layers (gate: 150)", best(|| down(&sixteen_layers())));
+    println!("{:7.1} ns down the layers of udp.xml (gate: 60)", best(|| down(&udp())));
     println!("{:7.1} ns up 16 layers, in batches of 32 (gate: 5)", best(up));
 }

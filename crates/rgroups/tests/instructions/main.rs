@@ -1,6 +1,6 @@
-//! How many instructions the parts of a busy member take, counted by valgrind and compared with what is
-//! recorded beside this file: unlike time, a count is the same on a busy machine. Fails if one has grown by
-//! more than 5 %. Without valgrind, or without optimisation, it says so and counts nothing:
+//! Counts the instructions of hot paths with valgrind and compares them with `recorded.txt`. Unlike
+//! time, instruction counts do not depend on the load of the machine. The test fails if a count has
+//! grown by more than 5 %. It is skipped without valgrind and in unoptimized builds.
 //!
 //! ```sh
 //! cargo test --release -p rgroups --test instructions              # compare
@@ -24,46 +24,42 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-/// A count may be so much larger than the recorded one.
+/// The fraction by which a count may exceed the recorded one.
 const TOLERANCE: f64 = 0.05;
 const SRC: Uuid = Uuid::new(7 << 32, 7);
 const CLUSTER: Bytes = Bytes::from_static(b"steady");
 
-/// A load by its name: it prepares itself, lets [`measured`] run what counts, and tells how often that
-/// was done.
+/// A named workload. The function sets it up, runs the measured part through [`measured`], and
+/// returns the number of operations performed.
 type Load = (&'static str, fn() -> u64);
 
 const LOADS: [Load; 16] = [
-    ("a message of 64 bytes: written in a packet that is a row", write_run),
-    ("a message of 64 bytes: read from a packet that is a row", read_run),
-    ("a message of 64 bytes: written in a packet that is no row", write_list),
-    ("a message of 64 bytes: read from a packet that is no row", read_list),
+    ("encode 64 B: in a message run", write_run),
+    ("decode 64 B: in a message run", read_run),
+    ("encode 64 B: individually", write_list),
+    ("decode 64 B: individually", read_list),
     (IN_RUNS, || steady(64, 500, false)),
     (WITH_NO_OP, with_no_op_layer),
-    ("a delivery of 1000 bytes: four members, all layers, in rows", || steady(1000, 200, false)),
-    ("a delivery of 64 bytes: four members, all layers, one by one", || steady(64, 500, true)),
-    ("a delivery of 64 bytes: four members, one message in a turn", || steady(64, 1, false)),
-    ("a delivery of 1000 bytes: four members, total order", || {
-        flow(Cluster::formed(4, true), 1000, 200)
-    }),
+    ("deliver 1000 B: four members, all layers, in message runs", || steady(1000, 200, false)),
+    ("deliver 64 B: four members, all layers, individually", || steady(64, 500, true)),
+    ("deliver 64 B: four members, one message per turn", || steady(64, 1, false)),
+    ("deliver 1000 B: four members, total order", || flow(Cluster::formed(4, true), 1000, 200)),
     (WINDOWS, || steady(64, 500, true)),
     (CREDITS, || steady(64, 500, true)),
-    ("a message of 64 bytes: taken by the application, in batches", hand_over),
-    ("dispatch: a message down 16 layers that do nothing", || {
-        dispatch::down(&dispatch::sixteen()).0
-    }),
-    ("dispatch: a message down the layers of udp.xml, if they did nothing", || {
+    ("pass 64 B to the application, in batches", hand_over),
+    ("dispatch: down 16 no-op layers", || dispatch::down(&dispatch::sixteen_layers()).0),
+    ("dispatch: down no-op layers with the interests of udp.xml", || {
         dispatch::down(&dispatch::udp()).0
     }),
-    ("dispatch: a message up 16 layers that do nothing, in batches of 32", || dispatch::up().0),
+    ("dispatch: up 16 no-op layers, in batches of 32", || dispatch::up().0),
 ];
 
-const IN_RUNS: &str = "a delivery of 64 bytes: four members, all layers, in rows";
-const WITH_NO_OP: &str = "a delivery of 64 bytes: as above, plus a layer that observes payloads";
-const WINDOWS: &str = "of a delivery one by one: windows, from insertion to purge";
-const CREDITS: &str = "of a delivery one by one: accounts of credit";
+const IN_RUNS: &str = "deliver 64 B: four members, all layers, in message runs";
+const WITH_NO_OP: &str = "deliver 64 B: in message runs, with a layer that observes payloads";
+const WINDOWS: &str = "share of an individual delivery: windows, from insertion to purge";
+const CREDITS: &str = "share of an individual delivery: credit accounting";
 
-/// The functions that count for a load, while [`measured`] runs.
+/// Returns the callgrind pattern of the functions that are counted for `load`.
 fn counted_in(load: &str) -> &'static str {
     match load {
         WINDOWS => "<*ReliableMulticast as *Protocol>::*",
@@ -72,14 +68,14 @@ fn counted_in(load: &str) -> &'static str {
     }
 }
 
-/// Only what runs in here is counted.
+/// Runs `work` with instruction counting enabled.
 #[inline(never)]
 fn measured(work: &mut dyn FnMut()) {
     begin();
     work();
 }
 
-/// What was counted before is forgotten.
+/// Marks the point at which callgrind resets its counters.
 #[inline(never)]
 fn begin() {
     black_box("the count begins");
@@ -137,10 +133,11 @@ fn read_list() -> u64 {
     messages.len() as u64
 }
 
-/// Members that send so many messages in every turn; once buffers have grown.
-fn steady(size: usize, messages: usize, apart: bool) -> u64 {
+/// Has four members each send `messages` multicasts per turn, measured after a warm-up that grows
+/// the buffers.
+fn steady(size: usize, messages: usize, separate_commands: bool) -> u64 {
     let mut cluster = Cluster::formed(4, false);
-    cluster.apart = apart;
+    cluster.separate_commands = separate_commands;
     flow(cluster, size, messages)
 }
 
@@ -170,12 +167,12 @@ fn flow(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
     cluster.delivered() - delivered
 }
 
-/// A member that is alone reads its own multicasts.
+/// Measures a single member reading its own multicasts.
 fn hand_over() -> u64 {
     let joining = rgroups::Channel::builder(rgroups::Config::in_process()).connect_pumped("steady");
     let (mut pump, mut events) = joining.expect("a valid stack");
     while pump.channel().is_none() && pump.pump(Duration::from_millis(10)) {}
-    let channel = pump.channel().expect("it has joined");
+    let channel = pump.channel().expect("joined");
     while events.try_next().is_some() {}
     for payload in payloads() {
         channel.try_send(rgroups::Message::multicast(payload)).expect("there is credit");
@@ -186,7 +183,7 @@ fn hand_over() -> u64 {
     batch.len() as u64
 }
 
-/// Instructions of one unit of the load, by counting in a process of its own.
+/// Runs a workload in a child process under callgrind and returns the instructions per operation.
 fn count(name: &str) -> Result<f64, String> {
     let me = std::env::current_exe().map_err(|e| e.to_string())?;
     let mut valgrind = Command::new("valgrind");
@@ -194,33 +191,33 @@ fn count(name: &str) -> Result<f64, String> {
     valgrind.arg(format!("--toggle-collect={}", counted_in(name)));
     valgrind.args(["--zero-before=instructions::begin", "--"]).arg(me).args(["--load", name]);
     let done = valgrind.output().map_err(|e| format!("valgrind: {e}"))?;
-    let (units, said) =
+    let (units, stderr_text) =
         (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    let collected = said.lines().find_map(|l| l.split_once("Collected :"));
+    let collected = stderr_text.lines().find_map(|l| l.split_once("Collected :"));
     let collected = collected.and_then(|(_, n)| n.trim().parse::<f64>().ok());
     match (collected, units.trim().parse::<f64>()) {
         (Some(n), Ok(units)) if n > 0.0 && units > 0.0 => Ok(n / units),
-        _ => Err(format!("valgrind counted nothing for {name:?}:\n{said}")),
+        _ => Err(format!("valgrind counted nothing for {name:?}:\n{stderr_text}")),
     }
 }
 
-fn recorded_at() -> PathBuf {
+fn recorded_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/instructions/recorded.txt")
 }
 
-/// Lines of a count and a name.
+/// Reads the recorded counts. Each line holds a count and a workload name.
 fn recorded() -> BTreeMap<String, f64> {
-    let text = std::fs::read_to_string(recorded_at()).unwrap_or_default();
+    let text = std::fs::read_to_string(recorded_path()).unwrap_or_default();
     let lines = text.lines().filter_map(|l| l.trim().split_once(' '));
     lines.filter_map(|(n, name)| Some((name.trim().to_owned(), n.parse().ok()?))).collect()
 }
 
-/// What is wrong with a count, if anything.
+/// Returns the reason why a count fails the test, if it does.
 fn verdict(before: Option<f64>, now: f64) -> Option<&'static str> {
     match before {
-        None => Some("not recorded: see the head of tests/instructions/main.rs"),
+        None => Some("not recorded: run with RGROUPS_RECORD=1"),
         Some(before) if now > before * (1.0 + TOLERANCE) => {
-            Some("more than 5 % above what is recorded")
+            Some("more than 5 % above the recorded count")
         }
         Some(_) => None,
     }
@@ -236,17 +233,17 @@ fn compare() -> Result<bool, String> {
         // The custom layer is compared with the same load without it, in this run.
         let was = if name == WITH_NO_OP { without_layer } else { before.get(name).copied() };
         without_layer = without_layer.or((name == IN_RUNS).then_some(now));
-        let wrong = verdict(was, now).filter(|_| !record);
-        good &= wrong.is_none();
+        let failure = verdict(was, now).filter(|_| !record);
+        good &= failure.is_none();
         let was = was.map_or("-".to_owned(), |n| format!("{n:.0}"));
         println!(
             "{now:7.0} {was:>7} {name}{}",
-            wrong.map_or(String::new(), |w| format!("  <- {w}"))
+            failure.map_or(String::new(), |w| format!("  <- {w}"))
         );
         lines += &format!("{now:.0} {name}\n");
     }
     if record {
-        std::fs::write(recorded_at(), lines).map_err(|e| e.to_string())?;
+        std::fs::write(recorded_path(), lines).map_err(|e| e.to_string())?;
     }
     Ok(good)
 }
@@ -263,12 +260,12 @@ fn main() -> ExitCode {
     assert_eq!(verdict(Some(100.0), 104.0), None);
     assert!(verdict(Some(100.0), 106.0).is_some() && verdict(None, 1.0).is_some());
     if cfg!(debug_assertions) {
-        println!("instructions: skipped, as this build is not optimised (use --release)");
+        println!("instructions: skipped, because this build is not optimized (use --release)");
         return ExitCode::SUCCESS;
     }
     dispatch::print_times();
     if Command::new("valgrind").arg("--version").output().is_err() {
-        println!("instructions: skipped, as there is no valgrind on this machine");
+        println!("instructions: skipped, because valgrind is not installed");
         return ExitCode::SUCCESS;
     }
     match compare() {

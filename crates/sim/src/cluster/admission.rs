@@ -1,5 +1,7 @@
-//! Runs the [`SendWindows`] of a real channel for multicasts: a send that has credit completes before
-//! the stack has seen it, and consecutive admitted messages enter the stack as one run.
+//! Runs the [`SendWindows`] of a real channel for multicasts.
+//!
+//! A send that has credit completes before the stack sees it, and consecutive admitted messages
+//! enter the stack as one message run.
 
 use rgroups_core::node::{Node, QueueId, SendWindows, send_cost};
 use rgroups_core::types::send;
@@ -11,20 +13,21 @@ use std::mem::take;
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     windows: SendWindows,
-    /// Multicasts that wait for their result.
+    /// Multicasts that are waiting for their result.
     waiting: BTreeSet<OpId>,
-    /// How many of them have completed since the last turn.
+    /// Number of waiting multicasts that completed since the last turn.
     completed: u32,
     closed: bool,
 }
 
 impl Admission {
-    /// Admits what the credit at the end of the last turn allows, and returns the ids of those
-    /// sends. The stack reports no result for them.
+    /// Admits the sends that the credit at the end of the last turn covers, and returns their ids.
+    /// The stack reports no result for them.
     pub(super) fn admit(&mut self, node: &Node, commands: &mut VecDeque<Command>) -> Vec<OpId> {
         const QUEUE: QueueId = QueueId::Multicast;
-        let update = node.window_update(None, node.most_room(None), take(&mut self.completed));
-        // Without flow control the simulated application keeps every send, to see its result.
+        let update =
+            node.window_update(None, node.max_send_credit(None), take(&mut self.completed));
+        // Without flow control no send is admitted early, so that the application sees each result.
         let has_credit = update.capacity.is_some();
         self.windows.update(update);
         let (mut admitted, mut total) = (Vec::new(), 0);
@@ -49,7 +52,7 @@ impl Admission {
         admitted
     }
 
-    pub(super) fn answered(&mut self, op: OpId) {
+    pub(super) fn resolved(&mut self, op: OpId) {
         self.completed += u32::from(self.waiting.remove(&op));
     }
 }
@@ -58,17 +61,17 @@ fn is_plain(send: &send::SendRequest) -> bool {
     send.sync.is_none() && send.deadline.is_none() && !send.try_only
 }
 
-/// Gives the node its commands, and admitted messages that follow each other together.
+/// Submits commands to the node, batching consecutive admitted messages into one run.
 pub(super) fn submit(node: &mut Node, now: Time, commands: VecDeque<Command>) {
     let is_admitted = |c: &Command| matches!(c, Command::Send(send) if send.op.is_none());
     let mut commands = commands.into_iter().peekable();
-    let mut row = Vec::new();
+    let mut run = Vec::new();
     while let Some(command) = commands.next() {
         match command {
             Command::Send(send) if send.op.is_none() => {
-                row.push(send);
+                run.push(send);
                 if !commands.peek().is_some_and(is_admitted) {
-                    node.submit_sends(now, row.drain(..));
+                    node.submit_sends(now, run.drain(..));
                 }
             }
             other => node.submit(now, other),

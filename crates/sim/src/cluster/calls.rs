@@ -1,9 +1,11 @@
-//! Applications that call each other. A request names its call and says what is to be done with it; a
-//! value that is answered names the call and who answers.
+//! RPCs between simulated applications.
+//!
+//! A request contains the RPC's id and the behaviour expected of the handler. A return value
+//! contains the RPC's id and the responder's UUID.
 
-use super::{Cluster, Happening};
+use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Given, MadeCall};
+use crate::history::{EventKind, ResponseKind, RpcRecord};
 use bytes::Bytes;
 use rgroups_core::services::rpc::{
     Call, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Status, Wait,
@@ -11,73 +13,73 @@ use rgroups_core::services::rpc::{
 use rgroups_core::wire::Flags;
 use rgroups_core::{Duration, OpId, OpResult, ServiceRequest, Time, Uuid};
 
-/// What an application does with a request.
+/// How an application handles RPC requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Handling {
-    /// It does what the request asks for.
+    /// Behaves as the request specifies.
     #[default]
-    Answers,
-    /// It carries it out and never answers.
+    Responds,
+    /// Executes the request but never responds.
     Hangs,
 }
 
-/// What a request asks of whoever carries it out.
+/// The behaviour that a request specifies for its handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Errand {
-    /// A value, at once.
+pub enum RpcBehaviour {
+    /// Returns a value immediately.
     #[default]
-    Answer,
-    /// A value, after this time.
+    Respond,
+    /// Returns a value after this delay.
     After(Duration),
-    /// An error.
+    /// Returns an error.
     Fail,
-    /// That there is no such method.
+    /// Reports that the method does not exist.
     Unknown,
-    /// Nothing.
+    /// Never responds.
     Hang,
-    /// A value, after a call to all of its own, which asks for the same one level less deep.
+    /// Issues a nested RPC to all members, with the depth reduced by one, and then returns a value.
     Nest(u8),
 }
 
-/// A call for [`Cluster::place`].
+/// An RPC for [`Cluster::start_rpc`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcall {
-    /// Whom, by name; `None`: all of the view.
+pub struct OutgoingRpc {
+    /// The names of the targets, or `None` for all members of the view.
     pub to: Option<Vec<String>>,
-    /// Whose answers end it.
+    /// The responses that complete the RPC.
     pub wait: Wait,
-    /// How long it may take.
+    /// The timeout.
     pub within: Duration,
-    /// Bytes of its arguments; at least 13.
+    /// Size of the arguments in bytes. Sizes below 13 are rounded up.
     pub size: usize,
-    /// What it asks for.
-    pub errand: Errand,
+    /// The behaviour requested of the handlers.
+    pub behaviour: RpcBehaviour,
 }
 
-/// Bytes of the arguments that mean something.
+/// Size in bytes of the encoded arguments, without padding.
 const SMALLEST: usize = 13;
 
-/// Calls are told from other calls of the application by their numbers.
+/// The first operation id of RPCs. Each kind of operation has its own id range.
 const CALLS: u64 = 1 << 41;
 
-/// Whether `op` is a call of a method.
-pub(super) fn is_call(op: OpId) -> bool {
+/// Returns whether `op` is an RPC.
+pub(super) fn is_rpc(op: OpId) -> bool {
     op.0 >= CALLS
 }
 
-/// Which call of the run `op` is, counted from 0.
+/// Returns the zero-based index of the RPC `op` within the run.
 #[must_use]
-pub fn number(op: OpId) -> u64 {
+pub fn rpc_index(op: OpId) -> u64 {
     op.0 - CALLS
 }
 
-/// The call of this number.
+/// Returns the operation id of the RPC with this index.
 #[must_use]
-pub fn call_of(number: usize) -> OpId {
-    OpId(CALLS + number as u64)
+pub fn rpc_op(index: usize) -> OpId {
+    OpId(CALLS + index as u64)
 }
 
-/// The value with which `member` answers a call.
+/// Returns the value with which `member` responds to the RPC `op`.
 #[must_use]
 pub fn value(op: OpId, member: Uuid) -> Reply {
     let mut bytes = op.0.to_be_bytes().to_vec();
@@ -86,20 +88,21 @@ pub fn value(op: OpId, member: Uuid) -> Reply {
     Reply::Bytes(bytes.into())
 }
 
-/// Whether a target ran the call successfully, or has its effect through a transferred state.
+/// Returns whether a target executed the RPC successfully, or received its effect through a state
+/// transfer.
 pub(crate) fn has_taken_effect(status: &Status) -> bool {
     matches!(status, Status::Answered(_) | Status::Failed(Failure::CoveredByState))
 }
 
-impl Errand {
+impl RpcBehaviour {
     fn write(self, op: OpId, size: usize) -> Bytes {
         let (kind, how) = match self {
-            Errand::Answer => (0u8, 0u32),
-            Errand::After(d) => (1, u32::try_from(d.as_millis()).unwrap_or(u32::MAX)),
-            Errand::Fail => (2, 0),
-            Errand::Unknown => (3, 0),
-            Errand::Hang => (4, 0),
-            Errand::Nest(depth) => (5, u32::from(depth)),
+            RpcBehaviour::Respond => (0u8, 0u32),
+            RpcBehaviour::After(d) => (1, u32::try_from(d.as_millis()).unwrap_or(u32::MAX)),
+            RpcBehaviour::Fail => (2, 0),
+            RpcBehaviour::Unknown => (3, 0),
+            RpcBehaviour::Hang => (4, 0),
+            RpcBehaviour::Nest(depth) => (5, u32::from(depth)),
         };
         let mut args = op.0.to_be_bytes().to_vec();
         args.push(kind);
@@ -108,39 +111,39 @@ impl Errand {
         args.into()
     }
 
-    fn read(args: &[u8]) -> Option<(OpId, Errand)> {
+    fn read(args: &[u8]) -> Option<(OpId, RpcBehaviour)> {
         let (op, rest) = args.split_first_chunk::<8>()?;
         let (kind, rest) = rest.split_first()?;
         let (how, _) = rest.split_first_chunk::<4>()?;
         let how = u32::from_be_bytes(*how);
-        let errand = match kind {
-            0 => Errand::Answer,
-            1 => Errand::After(Duration::from_millis(u64::from(how))),
-            2 => Errand::Fail,
-            3 => Errand::Unknown,
-            4 => Errand::Hang,
-            5 => Errand::Nest(u8::try_from(how).ok()?),
+        let behaviour = match kind {
+            0 => RpcBehaviour::Respond,
+            1 => RpcBehaviour::After(Duration::from_millis(u64::from(how))),
+            2 => RpcBehaviour::Fail,
+            3 => RpcBehaviour::Unknown,
+            4 => RpcBehaviour::Hang,
+            5 => RpcBehaviour::Nest(u8::try_from(how).ok()?),
             _ => return None,
         };
-        Some((OpId(u64::from_be_bytes(*op)), errand))
+        Some((OpId(u64::from_be_bytes(*op)), behaviour))
     }
 }
 
-/// A request that waits for a call of the application that carries it out.
+/// An incoming RPC that has not been responded to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Nested {
+pub(super) struct IncomingRpc {
     request: u64,
-    /// The call that is answered, and its caller.
+    /// The RPC's id; `by` is its caller.
     of: OpId,
     by: Uuid,
 }
 
-/// How long a call within another takes, where the other does not say.
-const NESTED_WITHIN: Duration = Duration::from_secs(5);
+/// Timeout of a nested RPC if the outer RPC has no deadline.
+const NESTED_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// The application of `name` calls those of `to` that run, or all; `None` if no such node runs.
-    /// The end of the call is [`EventKind::CallEnded`].
+    /// Issues an RPC from `name` to the running nodes in `to`, or to all members. Returns `None` if
+    /// `name` is not running. The result is recorded as [`EventKind::RpcEnded`].
     pub fn call(
         &mut self,
         name: &str,
@@ -148,131 +151,151 @@ impl Cluster {
         wait: Wait,
         within: Duration,
     ) -> Option<OpId> {
-        let running = |n: &&&str| self.life(n).is_some();
+        let running = |n: &&&str| self.incarnation(n).is_some();
         let to = to.map(|to| to.iter().filter(running).map(|n| (*n).to_owned()).collect());
-        self.place(name, &Outcall { to, wait, within, size: 0, errand: Errand::Answer })
+        self.start_rpc(
+            name,
+            &OutgoingRpc { to, wait, within, size: 0, behaviour: RpcBehaviour::Respond },
+        )
     }
 
-    /// The application of `name` makes this call, of nodes that do not run at the moment as they were
-    /// when they did; `None` if itself does not run.
-    pub fn place(&mut self, name: &str, call: &Outcall) -> Option<OpId> {
-        let life = self.life(name)?;
+    /// Issues an RPC from `name`. A target that is not running is addressed by the UUID of its last
+    /// incarnation. Returns `None` if `name` is not running.
+    pub fn start_rpc(&mut self, name: &str, call: &OutgoingRpc) -> Option<OpId> {
+        let incarnation = self.incarnation(name)?;
         let id = |n: &String| {
-            let lives = self.history.lives.iter();
-            lives.rev().find(|l| self.host(n) == Some(l.host)).map(|l| l.id)
+            let incarnations = self.history.incarnations.iter();
+            incarnations.rev().find(|l| self.host(n) == Some(l.host)).map(|l| l.id)
         };
         let to: Option<Vec<Uuid>> = call.to.as_ref().map(|to| to.iter().filter_map(id).collect());
-        Some(self.make(life, to, call, None))
+        Some(self.make(incarnation, to, call, None))
     }
 
     fn make(
         &mut self,
-        life: Incarnation,
+        incarnation: Incarnation,
         to: Option<Vec<Uuid>>,
-        call: &Outcall,
+        call: &OutgoingRpc,
         nested_in: Option<OpId>,
     ) -> OpId {
-        let op = call_of(self.history.calls.len());
-        let (wait, within, errand) = (call.wait, call.within, call.errand);
-        let made = MadeCall { caller: life, to: to.clone(), wait, within, errand, nested_in };
+        let op = rpc_op(self.history.calls.len());
+        let (wait, within, behaviour) = (call.wait, call.within, call.behaviour);
+        let made =
+            RpcRecord { caller: incarnation, to: to.clone(), wait, within, behaviour, nested_in };
         self.history.calls.push(made);
-        let method = if errand == Errand::Unknown { "nothing" } else { "call" };
-        let ask = Invocation::Bytes { method: method.into(), args: errand.write(op, call.size) };
+        let method = if behaviour == RpcBehaviour::Unknown { "nothing" } else { "call" };
+        let ask = Invocation::Bytes { method: method.into(), args: behaviour.write(op, call.size) };
         let flags = Flags::empty();
         let command = Call { to, ask, wait, flags, filter: None };
-        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command.command(op, Some(within)));
             process.calls.insert(op);
         }
-        self.wake(life, Duration::ZERO);
+        self.wake(incarnation, Duration::ZERO);
         op
     }
 
-    /// Whether somebody that runs waits for the end of a call, or of a use of a shared object.
+    /// Returns whether a running member has a pending RPC, or a pending counter, lock or map
+    /// operation.
     #[must_use]
-    pub fn answers_are_pending(&self) -> bool {
+    pub fn operations_are_pending(&self) -> bool {
         let mut processes = self.members.iter().filter_map(|m| m.process.as_ref());
         processes.any(|p| {
-            !p.calls.is_empty() || !p.uses.is_empty() || p.map.iter().any(|m| !m.changes.is_empty())
+            !p.calls.is_empty()
+                || !p.object_ops.is_empty()
+                || p.map.iter().any(|m| !m.changes.is_empty())
         })
     }
 
-    /// What the application of `name` does with requests from now on.
+    /// Sets how the application of `name` handles RPC requests.
     pub fn handle(&mut self, name: &str, how: Handling) {
         if let Some(m) = self.member_mut(name) {
             m.handling = how;
         }
     }
 
-    /// A call of `life` is given to its stack.
-    pub(super) fn call_begins(&mut self, life: Incarnation, op: OpId) {
-        // The calls of a map are judged as changes of that map.
-        if number(op) < self.history.calls.len() as u64 {
-            self.record(Some(life), EventKind::Calls(op));
+    /// Records that `incarnation` submitted an RPC to its stack.
+    pub(super) fn rpc_started(&mut self, incarnation: Incarnation, op: OpId) {
+        // A map's RPCs are checked as changes of that map.
+        if rpc_index(op) < self.history.calls.len() as u64 {
+            self.record(Some(incarnation), EventKind::RpcStarted(op));
         }
     }
 
-    pub(super) fn requested(&mut self, life: Incarnation, local: Time, request: &Requested) {
+    pub(super) fn requested(&mut self, incarnation: Incarnation, local: Time, request: &Requested) {
         let Invocation::Bytes { args, .. } = &request.ask else { return };
-        let Some((op, errand)) = Errand::read(args) else { return };
-        self.record(Some(life), EventKind::CarriedOut(op, request.from));
-        let Some(member) = self.member_of(life) else { return };
+        let Some((op, behaviour)) = RpcBehaviour::read(args) else { return };
+        self.record(Some(incarnation), EventKind::RpcExecuted(op, request.from));
+        let Some(member) = self.member_of(incarnation) else { return };
         if member.handling == Handling::Hangs {
             return;
         }
-        let nested = Nested { request: request.request, of: op, by: request.from };
-        match errand {
-            Errand::Answer => self.answer_call(life, nested, Given::Value),
-            Errand::Fail => self.answer_call(life, nested, Given::Error),
-            Errand::Unknown => self.answer_call(life, nested, Given::NoSuchMethod),
-            Errand::Hang => {}
-            Errand::After(how_long) => {
-                self.agenda.plan(self.now + how_long, Happening::Answer(life, nested));
+        let nested = IncomingRpc { request: request.request, of: op, by: request.from };
+        match behaviour {
+            RpcBehaviour::Respond => self.respond_to_rpc(incarnation, nested, ResponseKind::Value),
+            RpcBehaviour::Fail => self.respond_to_rpc(incarnation, nested, ResponseKind::Error),
+            RpcBehaviour::Unknown => {
+                self.respond_to_rpc(incarnation, nested, ResponseKind::NoSuchMethod)
             }
-            Errand::Nest(depth) => {
-                let errand = match depth {
-                    0 | 1 => Errand::Answer,
-                    deeper => Errand::Nest(deeper - 1),
+            RpcBehaviour::Hang => {}
+            RpcBehaviour::After(how_long) => {
+                self.agenda.plan(self.now + how_long, SimEvent::Respond(incarnation, nested));
+            }
+            RpcBehaviour::Nest(depth) => {
+                let behaviour = match depth {
+                    0 | 1 => RpcBehaviour::Respond,
+                    deeper => RpcBehaviour::Nest(deeper - 1),
                 };
-                let left = request.until.map_or(NESTED_WITHIN, |until| until.since(local));
-                let call = Outcall { to: None, wait: Wait::All, within: left, size: 0, errand };
-                let inner = self.make(life, None, &call, Some(op));
-                if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+                let left = request.until.map_or(NESTED_TIMEOUT, |until| until.since(local));
+                let call =
+                    OutgoingRpc { to: None, wait: Wait::All, within: left, size: 0, behaviour };
+                let inner = self.make(incarnation, None, &call, Some(op));
+                if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut())
+                {
                     process.nested.insert(inner, nested);
                 }
             }
         }
     }
 
-    /// A call of `life` ended; if it was made for another, that is answered now.
-    pub(super) fn call_ended(&mut self, life: Incarnation, op: OpId, result: OpResult) {
+    /// Records the result of an RPC. If it was nested, responds to the outer RPC.
+    pub(super) fn rpc_ended(&mut self, incarnation: Incarnation, op: OpId, result: OpResult) {
         let result = result.output::<Call>();
         let complete =
             result.as_ref().is_ok_and(|o| o.rows.iter().all(|r| has_taken_effect(&r.status)));
-        self.record(Some(life), EventKind::CallEnded(op, result));
-        let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
+        self.record(Some(incarnation), EventKind::RpcEnded(op, result));
+        let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
+            return;
+        };
         process.calls.remove(&op);
         if let Some(nested) = process.nested.remove(&op) {
-            let given = if complete { Given::Value } else { Given::Error };
-            self.answer_call(life, nested, given);
+            let given = if complete { ResponseKind::Value } else { ResponseKind::Error };
+            self.respond_to_rpc(incarnation, nested, given);
         }
     }
 
-    pub(super) fn answer_call(&mut self, life: Incarnation, nested: Nested, given: Given) {
-        let own = self.history.id(life);
-        let Nested { request, of, by } = nested;
+    pub(super) fn respond_to_rpc(
+        &mut self,
+        incarnation: Incarnation,
+        nested: IncomingRpc,
+        given: ResponseKind,
+    ) {
+        let own = self.history.id(incarnation);
+        let IncomingRpc { request, of, by } = nested;
         let answer = match given {
-            Given::Value => CallAnswer::Done(value(of, own)),
-            Given::Error => {
+            ResponseKind::Value => CallAnswer::Done(value(of, own)),
+            ResponseKind::Error => {
                 CallAnswer::Failed(Failure::Error { class: None, message: "asked for".into() })
             }
-            Given::NoSuchMethod => CallAnswer::NoSuchMethod,
+            ResponseKind::NoSuchMethod => CallAnswer::NoSuchMethod,
         };
-        let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
+        let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
+            return;
+        };
         process.commands.push_back(Respond { request, answer }.detached());
-        self.record(Some(life), EventKind::AnswersCall(of, by, given));
+        self.record(Some(incarnation), EventKind::RpcResponded(of, by, given));
         let delay = self.settings.turn_delay;
-        self.wake(life, delay);
+        self.wake(incarnation, delay);
     }
 }
 
@@ -281,16 +304,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_says_what_it_asks_for_and_whose_it_is() {
-        let after = Errand::After(Duration::from_millis(7));
-        let all = [Errand::Answer, after, Errand::Fail, Errand::Unknown, Errand::Hang];
-        for errand in all.into_iter().chain([Errand::Nest(3)]) {
+    fn request_arguments_round_trip() {
+        let after = RpcBehaviour::After(Duration::from_millis(7));
+        let all = [
+            RpcBehaviour::Respond,
+            after,
+            RpcBehaviour::Fail,
+            RpcBehaviour::Unknown,
+            RpcBehaviour::Hang,
+        ];
+        for behaviour in all.into_iter().chain([RpcBehaviour::Nest(3)]) {
             for size in [0, 100] {
-                let args = errand.write(call_of(5), size);
+                let args = behaviour.write(rpc_op(5), size);
                 assert_eq!(args.len(), size.max(SMALLEST));
-                assert_eq!(Errand::read(&args), Some((call_of(5), errand)));
+                assert_eq!(RpcBehaviour::read(&args), Some((rpc_op(5), behaviour)));
             }
         }
-        assert_eq!(Errand::read(&[0; SMALLEST - 1]), None);
+        assert_eq!(RpcBehaviour::read(&[0; SMALLEST - 1]), None);
     }
 }

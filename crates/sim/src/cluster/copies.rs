@@ -1,4 +1,4 @@
-//! Copies of unreliable messages, as they leave: one for each destination, and never again.
+//! Checks that an unreliable message is sent at most once per destination.
 
 use crate::history::MessageId;
 use crate::payload;
@@ -6,35 +6,35 @@ use rgroups_core::stack::net::ConnId;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// How a copy leaves.
+/// The route on which a packet is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Way {
-    /// In a datagram, to this address or to all.
+pub(super) enum Route {
+    /// A datagram to this address, or a multicast datagram.
     Datagram(Option<SocketAddr>),
-    /// On a connection of the sender.
+    /// A connection of the sender.
     Connection(ConnId),
 }
 
-/// Unreliable messages, and which copies of them have left.
+/// The unreliable messages, and the routes on which each has been sent.
 #[derive(Debug, Default)]
 pub(super) struct UnreliableCopies {
     expected: BTreeSet<MessageId>,
-    left: BTreeSet<(MessageId, Way)>,
+    sent: BTreeSet<(MessageId, Route)>,
 }
 
 impl UnreliableCopies {
-    /// This message is unreliable.
+    /// Registers a message as unreliable.
     pub(super) fn expect(&mut self, m: MessageId) {
         self.expected.insert(m);
     }
 
-    /// A packet leaves its sender: which unreliable messages in it have left this way before.
-    pub(super) fn leave(&mut self, way: Way, packet: &[u8]) -> Vec<MessageId> {
+    /// Records a sent packet. Returns its unreliable messages that were already sent on this route.
+    pub(super) fn record_sent(&mut self, route: Route, packet: &[u8]) -> Vec<MessageId> {
         if self.expected.is_empty() {
             return Vec::new();
         }
         let unreliable = payload::found_in(packet).filter(|m| self.expected.contains(m));
-        unreliable.filter(|m| !self.left.insert((*m, way))).collect()
+        unreliable.filter(|m| !self.sent.insert((*m, route))).collect()
     }
 }
 
@@ -43,15 +43,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_second_copy_of_an_unreliable_message_the_same_way_is_told() {
+    fn only_a_repeat_on_the_same_route_is_reported() {
         let mut copies = UnreliableCopies::default();
         copies.expect(MessageId(1));
         let mut packet = b"headers".to_vec();
         packet.extend(payload::make(MessageId(0), 20));
         packet.extend(payload::make(MessageId(1), 20));
-        let (one, other) = (Way::Datagram(None), Way::Connection(ConnId(1)));
-        assert!(copies.leave(one, &packet).is_empty());
-        assert!(copies.leave(other, &packet).is_empty());
-        assert_eq!(copies.leave(one, &packet), [MessageId(1)]);
+        let (one, other) = (Route::Datagram(None), Route::Connection(ConnId(1)));
+        assert!(copies.record_sent(one, &packet).is_empty());
+        assert!(copies.record_sent(other, &packet).is_empty());
+        assert_eq!(copies.record_sent(one, &packet), [MessageId(1)]);
     }
 }

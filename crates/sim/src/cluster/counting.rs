@@ -1,6 +1,6 @@
-//! Which messages the network did what to, while a run goes on.
+//! Collects traffic and coverage counters during a run.
 
-use super::{Cluster, OnTheWay};
+use super::{Cluster, InFlight};
 use crate::coverage::Fate;
 use crate::network::Host;
 use bytes::Bytes;
@@ -8,21 +8,22 @@ use rgroups_core::{Time, View, ViewId};
 use std::sync::Arc;
 
 impl Cluster {
-    /// A packet leaves a node.
+    /// Counts a packet that a node sent.
     pub(super) fn count_packet(&mut self, packet: &Bytes) {
         if let Some(traffic) = &mut self.traffic {
             traffic.packet(packet);
         }
     }
 
-    /// A datagram leaves `from` and comes to `to` at these moments, or not at all.
+    /// Counts the fate of a datagram from `from` to `to`, given its arrival times (none if it is
+    /// lost).
     pub(super) fn count_departure(
         &mut self,
         from: Host,
         to: Host,
         packet: &Bytes,
         arrivals: &[Time],
-    ) -> Option<OnTheWay> {
+    ) -> Option<InFlight> {
         if !self.settings.coverage || from == to || self.members[to.0].process.is_none() {
             return None;
         }
@@ -36,32 +37,34 @@ impl Cluster {
             self.coverage.packet(fate, packet);
         }
         if let Some(first) = arrivals.iter().min() {
-            // What left before and comes later was overtaken; it is told of the one that stays behind,
-            // which is the same to a receiver.
+            // A reordering is attributed to the overtaking datagram instead of the overtaken one.
+            // The receiver cannot tell the difference.
             let newest = self.newest_arrival.entry((from, to)).or_insert(*first);
             if *first < *newest {
                 self.coverage.packet(Fate::Overtaken, packet);
             }
             *newest = (*newest).max(*first);
         }
-        let sender = self.members[from.0].process.as_ref()?.life;
-        Some(OnTheWay { packet: packet.clone(), sender, view: self.view_at(to).map(|v| v.id) })
+        let sender = self.members[from.0].process.as_ref()?.incarnation;
+        Some(InFlight { packet: packet.clone(), sender, view: self.view_at(to).map(|v| v.id) })
     }
 
-    /// It comes.
-    pub(super) fn count_arrival(&mut self, to: Host, way: &OnTheWay) {
+    /// Counts the fates that are determined when a datagram arrives.
+    pub(super) fn count_arrival(&mut self, to: Host, in_flight: &InFlight) {
         let Some(view) = self.view_at(to) else { return };
-        let sender = &self.history.lives[way.sender.0];
-        let gone =
-            self.members[sender.host.0].process.as_ref().is_none_or(|p| p.life != way.sender);
+        let sender = &self.history.incarnations[in_flight.sender.0];
+        let gone = self.members[sender.host.0]
+            .process
+            .as_ref()
+            .is_none_or(|p| p.incarnation != in_flight.sender);
         let late = |before: ViewId| before != view.id;
-        for (is_so, fate) in [
-            (way.view.is_some_and(late), Fate::Late),
-            (!view.contains(sender.id), Fate::OfStranger),
-            (gone, Fate::OfGone),
+        for (applies, fate) in [
+            (in_flight.view.is_some_and(late), Fate::Late),
+            (!view.contains(sender.id), Fate::FromNonMember),
+            (gone, Fate::FromDeparted),
         ] {
-            if is_so {
-                self.coverage.packet(fate, &way.packet);
+            if applies {
+                self.coverage.packet(fate, &in_flight.packet);
             }
         }
     }

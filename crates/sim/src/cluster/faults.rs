@@ -1,9 +1,9 @@
-//! What can be done to a cluster: starting, leaving, killing, freezing, slowing, splitting.
+//! Node lifecycle and fault injection: starts, leaves, crashes, pauses, delays and partitions.
 
 use super::Cluster;
-use super::maps::{STATE_WITHIN, SharedMap};
-use super::member::{Appetite, Member, Process};
-use super::state::Provision;
+use super::maps::{STATE_TIMEOUT, SharedMap};
+use super::member::{Consumption, Member, Process};
+use super::state::StatePolicy;
 use crate::addresses;
 use crate::agenda::Drift;
 use crate::connections::{Exit, Incarnation};
@@ -20,89 +20,93 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The cluster that all nodes join.
+/// The name of the cluster that all nodes join.
 const CLUSTER: &[u8] = b"sim";
 
-/// What a member's identity says that it is.
+/// The implementation that a member's UUID advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kin {
-    Ours,
-    Java,
+enum Implementation {
+    Rgroups,
+    JGroups,
 }
 
-/// An identity as Java generates it.
+/// Returns a random version 4 UUID, as JGroups generates it.
 fn version_4(rng: &mut Rng) -> Uuid {
     let (msb, lsb) = (rng.next_u64(), rng.next_u64());
     Uuid::new(msb & !0xf000 | 0x4000, lsb & !(0b11 << 62) | 0b10 << 62)
 }
 
 impl Cluster {
-    /// Starts these nodes one after the other, each when the one before it is in a view, and waits
-    /// until all of them have one view of exactly themselves.
+    /// Starts the nodes in order, each once the previous one has a view, and waits until every
+    /// node's view contains them all.
     ///
     /// # Panics
     ///
-    /// If that takes longer than 20 s for one of them, or 60 s at the end.
+    /// Panics if a join takes longer than 20 s, or the final wait longer than 60 s.
     pub fn form(&mut self, names: &[impl AsRef<str>]) {
         let seed = self.settings.seed;
         for name in names.iter().map(AsRef::as_ref) {
             self.start(name);
             let joined = self.run_until(Duration::from_secs(20), |c| c.view(name).is_some());
-            assert!(joined, "seed {seed}: {name} joins");
+            assert!(joined, "seed {seed}: {name} failed to join");
         }
         let has_all = |v: Arc<View>| v.members.len() == names.len();
         let whole = |c: &Cluster| names.iter().all(|n| c.view(n.as_ref()).is_some_and(has_all));
-        assert!(self.run_until(Duration::from_secs(60), whole), "seed {seed}: one view");
+        assert!(
+            self.run_until(Duration::from_secs(60), whole),
+            "seed {seed}: no common view formed"
+        );
     }
 
-    /// Starts the node of this name: for the first time, or anew with a fresh identity at the same
-    /// physical address. It connects at once. Does nothing if it runs.
+    /// Starts and connects the named node. A restarted node has a new UUID and the same physical
+    /// address. Does nothing if the node is running.
     pub fn start(&mut self, name: &str) {
         let plan = self.settings.plan.clone();
         self.start_with(name, &plan);
     }
 
-    /// As [`Cluster::start`], with a stack of its own.
+    /// Like [`Cluster::start`], but with a different stack.
     ///
     /// # Panics
-    /// If the plan cannot be built: the caller's mistake.
+    ///
+    /// Panics if `plan` is invalid.
     pub fn start_with(&mut self, name: &str, plan: &StackPlan) {
-        self.start_as(name, plan, Kin::Ours);
+        self.start_as(name, plan, Implementation::Rgroups);
     }
 
-    /// As [`Cluster::start`], a member that the others take for one of JGroups, and that does what
-    /// those do: no mark in its identity, so no part in anything that JGroups does not know.
+    /// Like [`Cluster::start`], but emulates a JGroups member. Its UUID has no capability flags, so
+    /// it takes no part in rgroups extensions.
     pub fn start_java(&mut self, name: &str) {
         let plan = self.settings.plan.clone();
-        self.start_as(name, &plan, Kin::Java);
+        self.start_as(name, &plan, Implementation::JGroups);
     }
 
-    fn start_as(&mut self, name: &str, plan: &StackPlan, kin: Kin) {
+    fn start_as(&mut self, name: &str, plan: &StackPlan, implementation: Implementation) {
         let host = self.host(name).unwrap_or_else(|| self.add_member(name));
         if self.members[host.0].process.is_some() {
             return;
         }
         let member = &mut self.members[host.0];
         member.incarnations += 1;
-        let life_name = match member.incarnations {
+        let incarnation_name = match member.incarnations {
             1 => name.to_owned(),
             n => format!("{name}.{n}"),
         };
-        let id = match kin {
-            Kin::Ours => capabilities::make(&mut self.rng, plan.capabilities()),
-            Kin::Java => version_4(&mut self.rng),
+        let id = match implementation {
+            Implementation::Rgroups => capabilities::make(&mut self.rng, plan.capabilities()),
+            Implementation::JGroups => version_4(&mut self.rng),
         };
         let bound = addresses::bound(addresses::transport(host), plan);
         let env = NodeEnv {
             local: id,
-            name: life_name.as_str().into(),
+            name: incarnation_name.as_str().into(),
             bound: bound.clone(),
             seed: self.rng.next_u64(),
             tracing: true,
         };
         let node = match Node::new(plan, env) {
             Ok(node) => node,
-            Err(problems) => panic!("the plan of {name} cannot be built: {problems:?}"),
+            Err(problems) => panic!("failed to build the stack of {name}: {problems:?}"),
         };
         #[cfg(feature = "mutants")]
         let node = {
@@ -112,24 +116,24 @@ impl Cluster {
             }
             node
         };
-        let life = self.history.add_life(host, life_name, id);
-        self.streams.listen(life, Port::Transport, addresses::transport(host));
+        let incarnation = self.history.add_incarnation(host, incarnation_name, id);
+        self.streams.listen(incarnation, Port::Transport, addresses::transport(host));
         for (owner, at) in bound.listeners {
-            self.streams.listen(life, Port::Layer(owner), at);
+            self.streams.listen(incarnation, Port::Layer(owner), at);
         }
-        self.with_streams(|s, around| s.power_on(host, around));
-        let mut process = Process::new(life, node);
+        self.with_streams(|s, cx| s.power_on(host, cx));
+        let mut process = Process::new(incarnation, node);
         process.providers.0 = plan.providers().collect();
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
         process.map = self.settings.map.then(|| {
             SharedMap::new(Replicator::new(id, |name| self.settings.plan.find(name).is_some()))
         });
         self.members[host.0].process = Some(process);
-        self.record(Some(life), EventKind::Started);
+        self.record(Some(incarnation), EventKind::Started);
         if self.settings.map {
-            self.ask_for_state(life, None, STATE_WITHIN);
+            self.request_state(incarnation, None, STATE_TIMEOUT);
         }
-        self.wake(life, Duration::ZERO);
+        self.wake(incarnation, Duration::ZERO);
     }
 
     fn add_member(&mut self, name: &str) -> Host {
@@ -140,8 +144,8 @@ impl Cluster {
             incarnations: 0,
             drift: Drift { origin, ppm: 0 },
             slowness: Duration::ZERO,
-            appetite: Appetite::Everything,
-            provision: Provision::default(),
+            consumption: Consumption::Unlimited,
+            state_policy: StatePolicy::default(),
             handling: super::Handling::default(),
             failing: false,
             process: None,
@@ -150,24 +154,24 @@ impl Cluster {
         host
     }
 
-    /// The application of the node cannot handle what it consumes from now on, or can again.
+    /// Sets whether the node's application fails to process the messages it consumes.
     pub fn failing(&mut self, name: &str, failing: bool) {
         if let Some(member) = self.members.iter_mut().find(|m| m.name == name) {
             member.failing = failing;
         }
-        if let Some(life) = self.life(name) {
-            self.record(Some(life), EventKind::Failing(failing));
+        if let Some(incarnation) = self.incarnation(name) {
+            self.record(Some(incarnation), EventKind::Failing(failing));
         }
     }
 
-    /// Asks the node to leave in order.
+    /// Asks the node to leave gracefully.
     pub fn leave(&mut self, name: &str) {
-        let Some(life) = self.life(name) else { return };
-        self.record(Some(life), EventKind::LeaveAsked);
-        if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+        let Some(incarnation) = self.incarnation(name) else { return };
+        self.record(Some(incarnation), EventKind::LeaveRequested);
+        if let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             p.commands.push_back(Command::Disconnect);
         }
-        self.wake(life, Duration::ZERO);
+        self.wake(incarnation, Duration::ZERO);
     }
 
     /// Kills the process; its kernel closes its connections.
@@ -175,60 +179,61 @@ impl Cluster {
         self.die(name, Exit::Killed);
     }
 
-    /// Cuts the machine's power: nothing answers any more until it is started again.
+    /// Powers off the node's host. The host does not respond until the node is started again.
     pub fn power_off(&mut self, name: &str) {
         self.die(name, Exit::PowerOff);
     }
 
     fn die(&mut self, name: &str, how: Exit) {
-        let Some(life) = self.life(name) else { return };
-        self.record(Some(life), EventKind::Died { power_off: how == Exit::PowerOff });
-        self.end_process(life, how);
+        let Some(incarnation) = self.incarnation(name) else { return };
+        self.record(Some(incarnation), EventKind::Died { power_off: how == Exit::PowerOff });
+        self.end_process(incarnation, how);
     }
 
-    pub(super) fn end_process(&mut self, life: Incarnation, how: Exit) {
-        let host = self.history.lives[life.0].host;
-        self.with_streams(|s, around| s.exit(host, life, how, around));
+    pub(super) fn end_process(&mut self, incarnation: Incarnation, how: Exit) {
+        let host = self.history.incarnations[incarnation.0].host;
+        self.with_streams(|s, cx| s.exit(host, incarnation, how, cx));
         self.members[host.0].process = None;
     }
 
-    /// Kills the process and starts it again with a fresh identity.
+    /// Kills the process and starts it again with a new UUID.
     pub fn restart(&mut self, name: &str) {
         self.crash(name);
         self.start(name);
     }
 
-    /// The process does nothing any more; its kernel goes on.
+    /// Pauses the process. Its kernel keeps running.
     pub fn freeze(&mut self, name: &str) {
         self.set_frozen(name, true);
     }
 
-    /// The process goes on where it stopped.
+    /// Resumes a paused process.
     pub fn resume(&mut self, name: &str) {
         self.set_frozen(name, false);
     }
 
     fn set_frozen(&mut self, name: &str, frozen: bool) {
-        let Some(life) = self.life(name) else { return };
-        let process = self.member_of(life).and_then(|m| m.process.as_mut());
+        let Some(incarnation) = self.incarnation(name) else { return };
+        let process = self.member_of(incarnation).and_then(|m| m.process.as_mut());
         let Some(p) = process.filter(|p| p.frozen != frozen) else { return };
         p.frozen = frozen;
-        self.record(Some(life), EventKind::Frozen(frozen));
-        self.wake(life, Duration::ZERO);
-        self.consume(life);
+        self.record(Some(incarnation), EventKind::Frozen(frozen));
+        self.wake(incarnation, Duration::ZERO);
+        self.consume(incarnation);
     }
 
-    /// Every turn of the node is delayed by this much.
+    /// Delays every turn of the node by `by`.
     pub fn slow(&mut self, name: &str, by: Duration) {
         let Some(member) = self.member_mut(name) else { return };
         if member.slowness != by {
             member.slowness = by;
-            let life = self.life(name);
-            self.record(life, EventKind::Slowed(by));
+            let incarnation = self.incarnation(name);
+            self.record(incarnation, EventKind::Slowed(by));
         }
     }
 
-    /// The node's clock gains so many millionths from its next start on.
+    /// Sets the rate error of the node's clock, in parts per million. Has no effect while the node
+    /// is running.
     pub fn drift(&mut self, name: &str, ppm: i32) {
         let host = self.host(name).unwrap_or_else(|| self.add_member(name));
         if self.members[host.0].process.is_none() {
@@ -236,39 +241,39 @@ impl Cluster {
         }
     }
 
-    /// Changes how fast the node's application consumes.
-    pub fn appetite(&mut self, name: &str, appetite: Appetite) {
+    /// Sets the consumption rate of the node's application.
+    pub fn consumption(&mut self, name: &str, consumption: Consumption) {
         let Some(member) = self.member_mut(name) else { return };
-        if member.appetite == appetite {
+        if member.consumption == consumption {
             return;
         }
-        member.appetite = appetite;
-        let Some(life) = self.life(name) else { return };
-        let rate = match appetite {
-            Appetite::Everything => None,
-            Appetite::Rate(rate) => Some(rate),
-            Appetite::Nothing => Some(0),
+        member.consumption = consumption;
+        let Some(incarnation) = self.incarnation(name) else { return };
+        let rate = match consumption {
+            Consumption::Unlimited => None,
+            Consumption::Rate(rate) => Some(rate),
+            Consumption::Stopped => Some(0),
         };
-        self.record(Some(life), EventKind::Consumes(rate));
-        self.consume(life);
+        self.record(Some(incarnation), EventKind::Consumes(rate));
+        self.consume(incarnation);
     }
 
-    /// Only nodes of the same group reach each other.
+    /// Partitions the network. Only nodes in the same group reach each other.
     pub fn partition(&mut self, groups: &[&[&str]]) {
         let hosts = groups.iter().map(|g| g.iter().filter_map(|n| self.host(n)).collect());
         let hosts: Vec<BTreeSet<Host>> = hosts.collect();
         self.network.partition(hosts);
         let groups: Vec<String> = groups.iter().map(|g| g.join(" ")).collect();
         self.record(None, EventKind::Network(format!("cut {}", groups.join(" | "))));
-        self.note_split();
+        self.record_split();
     }
 
-    /// Nothing gets from `from` to `to` any more.
+    /// Blocks traffic from `from` to `to`.
     pub fn cut(&mut self, from: &str, to: &str) {
         if let (Some(a), Some(b)) = (self.host(from), self.host(to)) {
             self.network.cut(a, b);
             self.record(None, EventKind::Network(format!("cut {from} > {to}")));
-            self.note_split();
+            self.record_split();
         }
     }
 
@@ -276,35 +281,38 @@ impl Cluster {
     pub fn heal(&mut self) {
         self.network.heal();
         self.record(None, EventKind::Network("heal".into()));
-        self.note_split();
-        self.with_streams(|s, around| s.healed(around));
+        self.record_split();
+        self.with_streams(|s, cx| s.healed(cx));
     }
 
-    fn note_split(&mut self) {
+    fn record_split(&mut self) {
         let hosts = || (0..self.members.len()).map(Host);
-        let ways = hosts().flat_map(|a| hosts().map(move |b| (a, b)));
-        let cut = ways.filter(|(a, b)| !self.network.reaches(*a, *b)).collect();
+        let directions = hosts().flat_map(|a| hosts().map(move |b| (a, b)));
+        let cut = directions.filter(|(a, b)| !self.network.reaches(*a, *b)).collect();
         self.record(None, EventKind::Split(cut));
     }
 
-    /// Resets all connections of the node, as a failing network does.
+    /// Resets all connections of the node, as a network failure would.
     pub fn reset_connections(&mut self, name: &str) {
-        let Some(life) = self.life(name) else { return };
-        self.record(Some(life), EventKind::Network("connections reset".into()));
-        self.with_streams(|s, around| s.reset_all(life, around));
+        let Some(incarnation) = self.incarnation(name) else { return };
+        self.record(Some(incarnation), EventKind::Network("connections reset".into()));
+        self.with_streams(|s, cx| s.reset_all(incarnation, cx));
     }
 
-    /// Strangers send the node random bytes, so many times: as datagrams, and on connections.
+    /// Sends the node random bytes from a non-member `times` times, both as datagrams and on
+    /// connections.
     pub fn garbage(&mut self, name: &str, times: u32) {
-        let Some(life) = self.life(name) else { return };
+        let Some(incarnation) = self.incarnation(name) else { return };
         let from = SocketAddr::from(([10, 255, 255, 254], 9_999));
         for i in 0..times {
             let length = self.rng.between(1, 200);
             let bytes: Bytes = (0..length).map(|_| self.rng.next_u64() as u8).collect();
-            // Far above the names that connections of the cluster get.
+            // Far above the ids of the cluster's own connections.
             let conn = ConnId(RawOp::ACCEPTED + (1 << 40) + u64::from(i));
             let port = if i % 2 == 0 { Port::Transport } else { Port::MONITOR };
-            let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
+            let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
+                return;
+            };
             p.queue(RawEvent::Datagram { from, bytes: bytes.clone() });
             p.queue(RawEvent::Accepted { conn, port, from });
             p.queue(RawEvent::Received { conn, bytes });
@@ -312,22 +320,23 @@ impl Cluster {
                 p.queue(RawEvent::Closed { conn, reset: i % 2 == 0 });
             }
         }
-        self.wake(life, Duration::ZERO);
+        self.wake(incarnation, Duration::ZERO);
     }
 
-    /// All links become this one.
+    /// Sets the default link between hosts.
     pub fn set_links(&mut self, link: Link) {
         self.network.default_link = link;
     }
 
-    /// The way from one node to another becomes this one.
+    /// Overrides the link from one node to another.
     pub fn set_link(&mut self, from: &str, to: &str, link: Link) {
         if let (Some(a), Some(b)) = (self.host(from), self.host(to)) {
             self.network.set_link(a, b, link);
         }
     }
 
-    /// Ends every fault: partitions, rules, loss, freezes, slowness, hunger. The dead stay dead.
+    /// Ends all partitions, rules, pauses, delays and consumption limits, and resets every link to
+    /// `link`. Crashed nodes are not restarted.
     pub fn end_all_faults(&mut self, link: Link) {
         self.network.repair(link);
         self.heal();
@@ -335,7 +344,7 @@ impl Cluster {
         for name in &names {
             self.resume(name);
             self.slow(name, Duration::ZERO);
-            self.appetite(name, Appetite::Everything);
+            self.consumption(name, Consumption::Unlimited);
         }
     }
 }

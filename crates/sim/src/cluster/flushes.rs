@@ -1,4 +1,4 @@
-//! The simulated application's calls of `flush`.
+//! Flush operations of simulated applications.
 
 use super::Cluster;
 use crate::history::EventKind;
@@ -13,12 +13,12 @@ pub(super) fn is_flush(op: OpId) -> bool {
 }
 
 impl Cluster {
-    /// Calls `flush` at the member of this name. Returns `None` if it is not running.
+    /// Calls `flush` on the named member. Returns `None` if it is not running.
     pub fn flush(&mut self, name: &str, timeout: Option<Duration>) -> Option<OpId> {
-        let life = self.life(name)?;
+        let incarnation = self.incarnation(name)?;
         let op = OpId(FLUSHES.start + self.flushes);
         self.flushes += 1;
-        self.record(Some(life), EventKind::Flushes(op, timeout));
+        self.record(Some(incarnation), EventKind::Flushes(op, timeout));
         self.command(name, Command::Flush { op, timeout });
         Some(op)
     }

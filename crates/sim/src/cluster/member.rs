@@ -1,10 +1,10 @@
-//! A node of the cluster: the machine it runs on, and the process that runs there at the moment.
+//! A simulated node: its host, and the process currently running there.
 
 use super::admission::Admission;
-use super::calls::{Handling, Nested};
+use super::calls::{Handling, IncomingRpc};
 use super::maps::SharedMap;
 use super::providers::Providers;
-use super::state::{Piece, Provision, Question, Reading};
+use super::state::{PartialState, StateChunk, StatePolicy, StateRequest};
 use crate::agenda::Drift;
 use crate::connections::Incarnation;
 use crate::history::MessageId;
@@ -12,96 +12,103 @@ use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A machine and its fate.
+/// A host, with the settings that persist across its incarnations.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) name: String,
     pub(super) incarnations: u32,
     pub(super) drift: Drift,
-    /// From an input to its turn, at least.
+    /// Minimum delay between an input and the turn that processes it.
     pub(super) slowness: Duration,
-    pub(super) appetite: Appetite,
-    pub(super) provision: Provision,
+    pub(super) consumption: Consumption,
+    pub(super) state_policy: StatePolicy,
     pub(super) handling: Handling,
-    /// What it consumes, it cannot handle.
+    /// Whether the application fails to process the messages it consumes.
     pub(super) failing: bool,
     pub(super) process: Option<Process>,
 }
 
-/// How fast an application consumes what it is given.
+/// The rate at which an application consumes its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Appetite {
-    /// At once.
-    Everything,
-    /// So many bytes a second.
+pub enum Consumption {
+    /// Consumes immediately.
+    Unlimited,
+    /// Consumes this many bytes per second.
     Rate(u64),
-    /// Not at all.
-    Nothing,
+    /// Consumes nothing.
+    Stopped,
 }
 
 /// A running process.
 #[derive(Debug)]
 pub(super) struct Process {
-    pub(super) life: Incarnation,
+    pub(super) incarnation: Incarnation,
     pub(super) node: Node,
     pub(super) frozen: bool,
-    /// When the next turn is planned for. Turns planned earlier for other times are void.
+    /// Time of the next scheduled turn. Turns scheduled for any other time are stale and skipped.
     pub(super) turn_at: Option<Time>,
-    pub(super) inbox: VecDeque<RawEvent>,
-    /// Bytes of datagrams in `inbox`.
+    pub(super) inputs: VecDeque<RawEvent>,
+    /// Total size in bytes of the datagrams in `inputs`.
     datagram_bytes: usize,
     pub(super) commands: VecDeque<Command>,
     pub(super) admission: Admission,
     pub(super) providers: Providers,
-    /// Delivered to the application and not consumed.
+    /// Items delivered to the application but not yet consumed.
     pub(super) unread: VecDeque<Unread>,
     pub(super) consumption_planned: bool,
     pub(super) consumed: Vec<Consumed>,
-    /// The multicasts that the application knows, in order.
+    /// The multicasts in the application's state, in order.
     pub(super) contents: Vec<MessageId>,
-    /// Its copy of the map that all share.
+    /// The application's replica of the shared map.
     pub(super) map: Option<SharedMap>,
-    pub(super) reading: Option<Reading>,
-    /// Uses of shared objects whose end it waits for.
-    pub(super) uses: BTreeSet<OpId>,
-    /// Its state requests that have not ended.
+    pub(super) partial_state: Option<PartialState>,
+    /// Pending counter and lock operations.
+    pub(super) object_ops: BTreeSet<OpId>,
+    /// Pending state transfers.
     pub(super) fetches: BTreeSet<OpId>,
-    /// Calls of its own that are not over.
+    /// Pending outgoing RPCs.
     pub(super) calls: BTreeSet<OpId>,
-    /// Requests that wait for calls of its own, by those.
-    pub(super) nested: BTreeMap<OpId, Nested>,
+    /// Incoming RPCs that wait for a nested RPC, keyed by the nested RPC.
+    pub(super) nested: BTreeMap<OpId, IncomingRpc>,
 }
 
-/// A message, a question for the state, or a piece of one, in the hands of the application.
+/// A message, state request or state chunk that the application has not consumed.
 #[derive(Debug)]
 pub(super) struct Unread {
     pub(super) from: Uuid,
     pub(super) bytes: u64,
-    /// Which it is, if it is whole.
+    /// The message id, if the item is an intact message.
     pub(super) message: Option<MessageId>,
     pub(super) receipt: Vec<Consumed>,
-    pub(super) question: Option<Question>,
-    pub(super) piece: Option<Piece>,
+    pub(super) state_request: Option<StateRequest>,
+    pub(super) chunk: Option<StateChunk>,
 }
 
 impl Unread {
-    /// Of `from`.
-    pub(super) fn nothing(from: Uuid) -> Self {
-        Self { from, bytes: 0, message: None, receipt: Vec::new(), question: None, piece: None }
+    /// Returns an empty item from `from`.
+    pub(super) fn empty(from: Uuid) -> Self {
+        Self {
+            from,
+            bytes: 0,
+            message: None,
+            receipt: Vec::new(),
+            state_request: None,
+            chunk: None,
+        }
     }
 }
 
 impl Process {
-    /// What a kernel holds of datagrams for a process that does not fetch them.
+    /// Size in bytes of the kernel's receive buffer for datagrams.
     const SOCKET_BUFFER: usize = 4 << 20;
 
-    pub(super) fn new(life: Incarnation, node: Node) -> Self {
+    pub(super) fn new(incarnation: Incarnation, node: Node) -> Self {
         Self {
-            life,
+            incarnation,
             node,
             frozen: false,
             turn_at: None,
-            inbox: VecDeque::new(),
+            inputs: VecDeque::new(),
             datagram_bytes: 0,
             commands: VecDeque::new(),
             admission: Admission::default(),
@@ -111,15 +118,15 @@ impl Process {
             consumed: Vec::new(),
             contents: Vec::new(),
             map: None,
-            reading: None,
-            uses: BTreeSet::new(),
+            partial_state: None,
+            object_ops: BTreeSet::new(),
             fetches: BTreeSet::new(),
             calls: BTreeSet::new(),
             nested: BTreeMap::new(),
         }
     }
 
-    /// Gives it an event; a datagram that finds the buffer full is lost.
+    /// Queues an input event. Returns `false` if a datagram is dropped because the buffer is full.
     pub(super) fn queue(&mut self, event: RawEvent) -> bool {
         if let RawEvent::Datagram { bytes, .. } | RawEvent::Discovery { bytes } = &event {
             if self.datagram_bytes + bytes.len() > Self::SOCKET_BUFFER {
@@ -127,20 +134,20 @@ impl Process {
             }
             self.datagram_bytes += bytes.len();
         }
-        self.inbox.push_back(event);
+        self.inputs.push_back(event);
         true
     }
 
-    pub(super) fn take_inbox(&mut self) -> VecDeque<RawEvent> {
+    pub(super) fn take_inputs(&mut self) -> VecDeque<RawEvent> {
         self.datagram_bytes = 0;
-        std::mem::take(&mut self.inbox)
+        std::mem::take(&mut self.inputs)
     }
 
-    /// Bytes in the hands of the application, by sender.
+    /// Returns the unconsumed bytes by sender.
     pub(super) fn unread_bytes(&self) -> Vec<(Uuid, u64)> {
         let mut by_sender: BTreeMap<Uuid, u64> = BTreeMap::new();
-        // Pieces of a state have a limit of their own.
-        for u in self.unread.iter().filter(|u| u.piece.is_none()) {
+        // State chunks have a separate limit.
+        for u in self.unread.iter().filter(|u| u.chunk.is_none()) {
             *by_sender.entry(u.from).or_default() += u.bytes;
         }
         by_sender.into_iter().collect()

@@ -1,5 +1,7 @@
-//! Many nodes, one clock, one seed. Virtual time jumps from one happening to the next; everything
-//! random comes from the seed; equal seeds give equal runs.
+//! A cluster of simulated nodes that share one clock and one seed.
+//!
+//! Virtual time jumps from one event to the next. All randomness derives from the seed, so equal
+//! seeds produce equal runs.
 //!
 //! ```text
 //! let mut cluster = Cluster::new(Settings::new(7, StackPlan::udp()));
@@ -15,6 +17,7 @@ mod copies;
 mod counting;
 mod faults;
 mod flushes;
+mod foreign;
 mod maps;
 mod member;
 mod objects;
@@ -22,26 +25,25 @@ mod payloads;
 mod providers;
 mod sampling;
 mod state;
-mod strangers;
 mod turn;
 
 use crate::addresses;
 use crate::agenda::Agenda;
-use crate::connections::{Effect, Incarnation, Kernel, Step, Streams, Surroundings};
+use crate::connections::{Context, Effect, Incarnation, Kernel, Step, Streams};
 use crate::coverage::Coverage;
 use crate::filter::Rule;
-use crate::history::{EventKind, Fact, Given, History, MessageId, SentMessage};
+use crate::history::{EventKind, Fact, History, MessageId, ResponseKind, SentMessage};
 use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
 pub(crate) use calls::has_taken_effect;
-pub use calls::{Errand, Handling, Outcall, call_of, number, value};
+pub use calls::{Handling, OutgoingRpc, RpcBehaviour, rpc_index, rpc_op, value};
 use copies::UnreliableCopies;
-pub use member::Appetite;
+pub use member::Consumption;
 use member::{Member, Process};
-pub use objects::use_number;
+pub use objects::object_op_index;
 use payloads::Payloads;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::plan::StackPlan;
@@ -50,46 +52,46 @@ use rgroups_core::protocols::rsvp::RsvpConfig;
 use rgroups_core::types::send;
 use rgroups_core::wire::{Flags, Hints};
 use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, Trace, View, ViewId, wire};
-pub use state::{Provision, StateEnded};
+pub use state::{StateEnded, StatePolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// How a cluster is simulated.
+/// The settings of a simulation.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Decides everything that is random.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// What every node runs.
+    /// The stack that every node runs.
     pub plan: StackPlan,
-    /// Every application has a copy of one map, and begins with the state of another.
+    /// Whether every application holds a replica of a shared map, and fetches its state on start.
     pub map: bool,
-    /// Multicasts that have credit are admitted at once and enter the stack in rows, as in a channel.
-    /// Otherwise the stack answers each.
+    /// Whether multicasts that have credit are admitted immediately and enter the stack as message
+    /// runs, as in a channel. Otherwise the stack completes each send individually.
     pub rows: bool,
-    /// The network.
+    /// The default link between hosts.
     pub link: Link,
-    /// The kernels.
+    /// The properties of the simulated kernels.
     pub kernel: Kernel,
-    /// From the arrival of an input to the turn that processes it.
+    /// Delay between the arrival of an input and the turn that processes it.
     pub turn_delay: Duration,
     /// How long a discovery provider takes to look up members.
     pub lookup_delay: Duration,
-    /// How often gauges are sampled; `None`: never.
+    /// Interval at which gauges are sampled; `None` disables sampling.
     pub sampling: Option<Duration>,
-    /// Count what happens to which messages; see [`Cluster::coverage`].
+    /// Whether the fate of messages is counted; see [`Cluster::coverage`].
     pub coverage: bool,
-    /// Keep what happened, for oracles. Very large groups have no room for it.
+    /// Whether the history is recorded for the oracles. It is too large for very large groups.
     pub history: bool,
-    /// Keep the lines of the transcript, not only their hash.
+    /// Whether the transcript keeps its lines as well as their hash.
     pub keep_lines: bool,
-    /// A wrong protocol to run, by name.
+    /// A deliberate protocol bug to enable.
     #[cfg(feature = "mutants")]
     pub mutant: Option<rgroups_core::stack::mutants::Mutant>,
 }
 
 impl Settings {
-    /// This stack on a quiet local network.
+    /// Returns settings that run `plan` on a lossless LAN.
     #[must_use]
     pub fn new(seed: u64, plan: StackPlan) -> Self {
         Self {
@@ -114,33 +116,33 @@ impl Settings {
 /// A message for [`Cluster::send`].
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// To whom, by name; `None`: to all.
+    /// The name of the destination, or `None` for a multicast.
     pub to: Option<String>,
-    /// Payload bytes.
+    /// Payload size in bytes.
     pub size: usize,
     /// The type of the body.
     pub kind: Kind,
     /// Flags in addition to those that `oob` and `unreliable` set.
     pub flags: Flags,
-    /// Out of band.
+    /// Whether the message is out of band.
     pub oob: bool,
-    /// Neither numbered nor sent again, and not subject to flow control: a lost one would take its
-    /// credit with it. Below the size at which messages are cut.
+    /// Whether the message has no seqno and is never retransmitted. It also bypasses flow control,
+    /// because losing it would leak credit. It must be smaller than the fragment size.
     pub unreliable: bool,
-    /// The sender of a multicast gets it too.
+    /// Whether the sender receives its own multicast.
     pub loopback: bool,
-    /// Refuse instead of waiting.
+    /// Whether the send fails instead of blocking.
     pub try_only: bool,
-    /// Give up if it is not admitted after this.
+    /// Timeout for the admission of the message.
     pub within: Option<Duration>,
-    /// Wait for acknowledgements.
+    /// The acknowledgements to wait for.
     pub sync: Option<send::AckOptions>,
-    /// What is waited for goes to these nodes only, as far as they run.
+    /// Restricts a synchronous send to those of the named nodes that are running.
     pub among: Option<Vec<String>>,
 }
 
 impl Outgoing {
-    /// An ordered message of `size` bytes, to `to` or to all.
+    /// Creates an ordered message of `size` bytes: a unicast to `to`, or a multicast.
     #[must_use]
     pub fn new(to: Option<&str>, size: usize) -> Self {
         Self {
@@ -159,33 +161,33 @@ impl Outgoing {
     }
 }
 
-/// Something that was planned.
+/// A scheduled simulator event.
 #[derive(Debug)]
-enum Happening {
+enum SimEvent {
     /// The node has input or a timer is due.
     Turn(Incarnation),
     /// A datagram arrives.
-    Datagram { to: Host, event: RawEvent, way: Option<OnTheWay> },
-    /// A connection goes on.
+    Datagram { to: Host, event: RawEvent, in_flight: Option<InFlight> },
+    /// A connection step is due.
     Stream(Step),
-    /// The application takes the next message.
+    /// The application consumes its next item.
     Consume(Incarnation),
-    /// The application answers a request.
-    Answer(Incarnation, calls::Nested),
-    /// The application gives back what it has.
-    GiveBack(Incarnation, OpId),
+    /// The application responds to an RPC.
+    Respond(Incarnation, calls::IncomingRpc),
+    /// The application releases a lock.
+    ReleaseLock(Incarnation, OpId),
     /// A discovery provider returns its result.
     Lookup(Incarnation, RawEvent),
-    /// Gauges are read.
+    /// Gauges are sampled.
     Sample,
 }
 
-/// What is known of a datagram on its way, where that is counted.
+/// The coverage data of a datagram in flight.
 #[derive(Clone, Debug)]
-struct OnTheWay {
+struct InFlight {
     packet: Bytes,
     sender: Incarnation,
-    /// The view that its receiver had when it left.
+    /// The receiver's view at the time of sending.
     view: Option<ViewId>,
 }
 
@@ -195,47 +197,47 @@ pub struct Cluster {
     settings: Settings,
     now: Time,
     rng: Rng,
-    agenda: Agenda<Happening>,
+    agenda: Agenda<SimEvent>,
     members: Vec<Member>,
     network: Network,
     streams: Streams,
     history: History,
     transcript: Transcript,
     payloads: Payloads,
-    /// Messages whose send call has not returned.
+    /// Messages whose send has not completed.
     pending_sends: BTreeSet<MessageId>,
     unreliable: UnreliableCopies,
     traffic: Option<Traffic>,
     coverage: Coverage,
-    /// When the last datagram comes that left the first host for the second.
+    /// The latest scheduled datagram arrival for each (from, to) pair.
     newest_arrival: BTreeMap<(Host, Host), Time>,
     packet_limit: usize,
-    /// Happenings since time last passed.
-    standing_still: u32,
+    /// Events processed since simulated time last advanced.
+    events_this_instant: u32,
     halted: bool,
-    busy: u64,
-    /// Bytes in every state that mean nothing.
+    turn_count: u64,
+    /// Padding added to every state, in bytes.
     padding: usize,
-    /// Calls for states so far.
+    /// Number of state transfers started.
     fetches: u64,
-    /// Flushes so far.
+    /// Number of flushes started.
     flushes: u64,
-    /// Uses of objects that members share.
-    uses: u64,
-    /// For how long locks that are asked for will be held.
+    /// Number of counter and lock operations started.
+    object_ops: u64,
+    /// The hold time of each pending lock acquisition.
     holds: BTreeMap<OpId, Duration>,
 }
 
-/// More happenings than this at one moment are a livelock.
+/// Maximum number of events at one instant. Exceeding it counts as a livelock.
 const LIVELOCK: u32 = 100_000;
 
 impl Cluster {
-    /// An empty cluster.
+    /// Creates a cluster without nodes.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         let mut agenda = Agenda::default();
         if settings.sampling.is_some() {
-            agenda.plan(Time::ZERO, Happening::Sample);
+            agenda.plan(Time::ZERO, SimEvent::Sample);
         }
         let mut history = History::default();
         if let Some(primary) = settings.plan.config::<PrimaryConfig>() {
@@ -257,61 +259,61 @@ impl Cluster {
             coverage: Coverage::default(),
             newest_arrival: BTreeMap::new(),
             packet_limit: settings.plan.transport().map_or(usize::MAX, |t| t.max_size()),
-            standing_still: 0,
+            events_this_instant: 0,
             halted: false,
-            busy: 0,
+            turn_count: 0,
             padding: 0,
             fetches: 0,
             flushes: 0,
-            uses: 0,
+            object_ops: 0,
             holds: BTreeMap::new(),
             settings,
         }
     }
 
-    /// The time.
+    /// Returns the current simulated time.
     #[must_use]
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// What happened so far.
+    /// Returns the history so far.
     #[must_use]
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// The same as text.
+    /// Returns the transcript so far.
     #[must_use]
     pub fn transcript(&self) -> &Transcript {
         &self.transcript
     }
 
-    /// The network, to be read.
+    /// Returns the network.
     #[must_use]
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// Names of all nodes that were ever started, in the order of their first start.
+    /// Returns the names of all nodes that were ever started, in the order of their first start.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.members.iter().map(|m| m.name.as_str())
     }
 
-    /// Turns run so far.
+    /// Returns the number of turns run so far.
     #[must_use]
     pub fn turns(&self) -> u64 {
-        self.busy
+        self.turn_count
     }
 
-    /// The host of the node of this name, if there ever was one.
+    /// Returns the host of the named node, if it has been assigned one.
     #[must_use]
     pub fn host(&self, name: &str) -> Option<Host> {
         self.members.iter().position(|m| m.name == name).map(Host)
     }
 
-    /// What the run went through, if that is counted ([`Settings::coverage`]). Of messages, those in
-    /// datagrams.
+    /// Returns the coverage of the run. Message fates are counted only for datagrams, and only with
+    /// [`Settings::coverage`].
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.coverage.clone();
@@ -319,19 +321,19 @@ impl Cluster {
         coverage
     }
 
-    /// The running node of this name.
+    /// Returns the named node, if it is running.
     #[must_use]
     pub fn node(&self, name: &str) -> Option<&Node> {
         Some(&self.process(name)?.node)
     }
 
-    /// The running incarnation of the node of this name.
+    /// Returns the running incarnation of the named node.
     #[must_use]
-    pub fn life(&self, name: &str) -> Option<Incarnation> {
-        Some(self.process(name)?.life)
+    pub fn incarnation(&self, name: &str) -> Option<Incarnation> {
+        Some(self.process(name)?.incarnation)
     }
 
-    /// The view that the node of this name has installed.
+    /// Returns the current view of the named node.
     #[must_use]
     pub fn view(&self, name: &str) -> Option<Arc<View>> {
         self.node(name)?.stack().group().view.clone()
@@ -345,48 +347,50 @@ impl Cluster {
         self.members.iter_mut().find(|m| m.name == name)
     }
 
-    /// Adds a rule for certain messages.
+    /// Adds a filter rule.
     pub fn add_rule(&mut self, rule: Rule) {
         self.network.add_rule(rule);
     }
 
-    /// Removes all such rules.
+    /// Removes all filter rules.
     pub fn clear_rules(&mut self) {
         self.network.clear_rules();
     }
 
-    /// From now on counts what is sent between hosts; see [`Network::census`].
+    /// Starts counting the messages between hosts; see [`Network::census`].
     pub fn start_census(&mut self) {
         self.network.start_census(&[]);
     }
 
-    /// From now on counts what leaves nodes; returns what has left them since it was begun before.
+    /// Starts or restarts counting sent traffic. Returns the traffic since the previous call.
     pub fn count_traffic(&mut self) -> Traffic {
         self.traffic.replace(Traffic::default()).unwrap_or_default()
     }
 
-    /// The views of all processes that run.
+    /// Returns the current view of each running process.
     pub fn views(&self) -> impl Iterator<Item = Option<&Arc<View>>> {
         let running = self.members.iter().filter_map(|m| m.process.as_ref());
         running.map(|p| p.node.stack().group().view.as_ref())
     }
 
-    /// The same, and keeps the messages of these protocols, by JGroups' names.
+    /// Like [`Cluster::start_census`], and also captures the messages of `protocols`, given by
+    /// their JGroups names.
     pub fn start_census_keeping(&mut self, protocols: &[&str]) {
         self.network.start_census(protocols);
     }
 
-    /// Sends a message from the application of `from`. `None` if no such node runs.
+    /// Sends a message from the application of `from`. Returns `None` if the sender or the
+    /// destination is not running.
     pub fn send(&mut self, from: &str, m: &Outgoing) -> Option<MessageId> {
-        let sender = self.life(from)?;
+        let sender = self.incarnation(from)?;
         let to = match &m.to {
-            Some(name) => Some(self.history.id(self.life(name)?)),
+            Some(name) => Some(self.history.id(self.incarnation(name)?)),
             None => None,
         };
         let mut sync = m.sync.clone();
         if let (Some(sync), Some(names)) = (&mut sync, &m.among) {
-            let lives = names.iter().filter_map(|n| self.life(n));
-            sync.to = Some(lives.map(|l| self.history.id(l)).collect());
+            let incarnations = names.iter().filter_map(|n| self.incarnation(n));
+            sync.to = Some(incarnations.map(|l| self.history.id(l)).collect());
         }
         let subset = sync.as_ref().and_then(|s| s.to.clone());
         let id = MessageId(self.history.messages.len() as u32);
@@ -409,7 +413,7 @@ impl Cluster {
             message.hints |= Hints::DONT_LOOPBACK;
         }
         let plan = &self.settings.plan;
-        // Calls that overlap have no order, and NO_FC passes those that wait for credit.
+        // Overlapping sends are unordered, and NO_FC overtakes sends that wait for credit.
         let overlaps = |earlier: &MessageId| {
             let earlier = self.history.message(*earlier);
             earlier.sender == sender && earlier.to.is_none() == multicast
@@ -419,7 +423,7 @@ impl Cluster {
             false => message.has(Flags::NO_FC) && self.pending_sends.iter().any(overlaps),
         };
         self.pending_sends.insert(id);
-        // The flag alone makes a send synchronous, with the settings of RSVP.
+        // The RSVP flag alone makes a send synchronous, using the RSVP protocol's settings.
         let flagged = match plan.config::<RsvpConfig>() {
             Some(rsvp) if message.has(Flags::RSVP) && !message.has(Flags::RSVP_NB) => {
                 let level = match rsvp.ack_on_delivery {
@@ -456,29 +460,29 @@ impl Cluster {
         Some(id)
     }
 
-    /// Gives the node of this name a command as its driver would, in its next turn.
+    /// Submits a command to the named node in its next turn, as its driver would.
     pub fn command(&mut self, name: &str, command: Command) {
-        let Some(life) = self.life(name) else { return };
-        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+        let Some(incarnation) = self.incarnation(name) else { return };
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command);
         }
-        self.wake(life, Duration::ZERO);
+        self.wake(incarnation, Duration::ZERO);
     }
 
-    /// Notes a fact of the run itself.
-    pub fn note(&mut self, what: EventKind) {
-        self.record(None, what);
+    /// Records a fact about the run as a whole.
+    pub fn note(&mut self, event: EventKind) {
+        self.record(None, event);
     }
 
-    /// Lets so much time pass.
+    /// Advances simulated time by `how_long`.
     pub fn run_for(&mut self, how_long: Duration) {
         let end = self.now + how_long;
         while self.step(end) {}
         self.now = self.now.max(end);
     }
 
-    /// Lets time pass until `done` holds, at most so long. Returns whether it does. It is asked
-    /// every 20 ms.
+    /// Advances simulated time until `done` holds, by at most `limit`. Returns whether it holds.
+    /// `done` is polled every 20 ms.
     pub fn run_until(&mut self, limit: Duration, mut done: impl FnMut(&Cluster) -> bool) -> bool {
         const PAUSE: Duration = Duration::from_millis(20);
         let end = self.now + limit;
@@ -493,52 +497,54 @@ impl Cluster {
         }
     }
 
-    /// The next happening, if it is due until `end`.
+    /// Processes the next event if it is due by `end`. Returns whether it did.
     fn step(&mut self, end: Time) -> bool {
         if self.halted {
             return false;
         }
-        let Some((at, what)) = self.agenda.take_until(end) else { return false };
+        let Some((at, due)) = self.agenda.take_until(end) else { return false };
         if at > self.now {
             self.now = at;
-            self.standing_still = 0;
+            self.events_this_instant = 0;
         }
-        self.standing_still += 1;
-        if self.standing_still > LIVELOCK {
+        self.events_this_instant += 1;
+        if self.events_this_instant > LIVELOCK {
             self.halted = true;
             self.record(None, EventKind::Livelock);
             return false;
         }
-        match what {
-            Happening::Turn(life) => self.turn(life),
-            Happening::Datagram { to, event, way } => {
-                if let Some(way) = way {
-                    self.count_arrival(to, &way);
+        match due {
+            SimEvent::Turn(incarnation) => self.turn(incarnation),
+            SimEvent::Datagram { to, event, in_flight } => {
+                if let Some(in_flight) = in_flight {
+                    self.count_arrival(to, &in_flight);
                 }
                 self.datagram_arrives(to, event);
             }
-            Happening::Stream(step) => self.with_streams(|s, around| s.step(step, around)),
-            Happening::Consume(life) => self.consume_one(life),
-            Happening::Answer(life, what) => self.answer_call(life, what, Given::Value),
-            Happening::Lookup(life, result) => self.finish_lookup(life, result),
-            Happening::GiveBack(life, hold) => self.give_back(life, hold),
-            Happening::Sample => self.sample_and_plan_next(),
+            SimEvent::Stream(step) => self.with_streams(|s, cx| s.step(step, cx)),
+            SimEvent::Consume(incarnation) => self.consume_one(incarnation),
+            SimEvent::Respond(incarnation, rpc) => {
+                self.respond_to_rpc(incarnation, rpc, ResponseKind::Value)
+            }
+            SimEvent::Lookup(incarnation, result) => self.finish_lookup(incarnation, result),
+            SimEvent::ReleaseLock(incarnation, hold) => self.release_lock(incarnation, hold),
+            SimEvent::Sample => self.sample_and_plan_next(),
         }
         true
     }
 
-    fn record(&mut self, life: Option<Incarnation>, what: EventKind) {
-        if let EventKind::Resolved(message, _) = &what {
+    fn record(&mut self, incarnation: Option<Incarnation>, event: EventKind) {
+        if let EventKind::Resolved(message, _) = &event {
             self.pending_sends.remove(message);
         }
         if !self.settings.history {
             return;
         }
-        let fact = Fact { at: self.now, life, what };
-        if matches!(fact.what, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
+        let fact = Fact { at: self.now, incarnation, event };
+        if matches!(fact.event, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
             return self.history.metered.push(fact);
         }
-        if !fact.what.is_sample() {
+        if !fact.event.is_sample() {
             self.transcript.add(&fact, &self.history);
         }
         self.history.facts.push(fact);
@@ -546,53 +552,55 @@ impl Cluster {
 
     fn datagram_arrives(&mut self, to: Host, event: RawEvent) {
         let Some(process) = self.members[to.0].process.as_mut() else { return };
-        let life = process.life;
+        let incarnation = process.incarnation;
         if process.queue(event) {
-            self.wake(life, self.settings.turn_delay);
+            self.wake(incarnation, self.settings.turn_delay);
         }
     }
 
-    /// Runs `f` on the connections and carries out what they want.
-    fn with_streams(&mut self, f: impl FnOnce(&mut Streams, &mut Surroundings<'_>)) {
+    /// Runs `f` on the connections and performs the resulting effects.
+    fn with_streams(&mut self, f: impl FnOnce(&mut Streams, &mut Context<'_>)) {
         let mut out = Vec::new();
         let (net, rng) = (&mut self.network, &mut self.rng);
-        f(&mut self.streams, &mut Surroundings { now: self.now, net, rng, out: &mut out });
+        f(&mut self.streams, &mut Context { now: self.now, net, rng, out: &mut out });
         for effect in out {
             match effect {
-                Effect::Plan(at, step) => self.agenda.plan(at, Happening::Stream(step)),
-                Effect::Tell(life, event) => {
-                    let host = self.history.lives[life.0].host;
+                Effect::Plan(at, step) => self.agenda.plan(at, SimEvent::Stream(step)),
+                Effect::Notify(incarnation, event) => {
+                    let host = self.history.incarnations[incarnation.0].host;
                     let process = self.members[host.0].process.as_mut();
-                    if let Some(process) = process.filter(|p| p.life == life) {
+                    if let Some(process) = process.filter(|p| p.incarnation == incarnation) {
                         process.queue(event);
-                        self.wake(life, self.settings.turn_delay);
+                        self.wake(incarnation, self.settings.turn_delay);
                     }
                 }
             }
         }
     }
 
-    /// Plans a turn of `life` so long from now, unless one comes earlier anyway.
-    fn wake(&mut self, life: Incarnation, delay: Duration) {
-        let host = self.history.lives[life.0].host;
+    /// Schedules a turn of `incarnation` after `delay`, unless an earlier turn is already scheduled.
+    fn wake(&mut self, incarnation: Incarnation, delay: Duration) {
+        let host = self.history.incarnations[incarnation.0].host;
         let member = &mut self.members[host.0];
         let at = self.now + delay.max(member.slowness);
-        let Some(process) = member.process.as_mut().filter(|p| p.life == life) else { return };
+        let Some(process) = member.process.as_mut().filter(|p| p.incarnation == incarnation) else {
+            return;
+        };
         if process.turn_at.is_none_or(|t| t > at) {
             process.turn_at = Some(at);
-            self.agenda.plan(at, Happening::Turn(life));
+            self.agenda.plan(at, SimEvent::Turn(incarnation));
         }
     }
 
-    fn member_of(&mut self, life: Incarnation) -> Option<&mut Member> {
-        let host = self.history.lives[life.0].host;
+    fn member_of(&mut self, incarnation: Incarnation) -> Option<&mut Member> {
+        let host = self.history.incarnations[incarnation.0].host;
         let member = &mut self.members[host.0];
-        member.process.as_ref().is_some_and(|p| p.life == life).then_some(member)
+        member.process.as_ref().is_some_and(|p| p.incarnation == incarnation).then_some(member)
     }
 }
 
 impl EventKind {
-    /// Samples are for the oracles, not for readers.
+    /// Returns whether this event is only for the oracles and is omitted from transcripts.
     pub(crate) fn is_sample(&self) -> bool {
         matches!(
             self,
@@ -601,20 +609,20 @@ impl EventKind {
                 | EventKind::Unread(_)
                 | EventKind::Split(_)
                 | EventKind::Taken(_)
-                | EventKind::Unserved(_)
+                | EventKind::SeqnosNotFound(_)
                 | EventKind::Assembling(_)
                 | EventKind::Handles { .. }
                 | EventKind::RequestsPending(_)
-                | EventKind::ToldOfSuspect(_)
+                | EventKind::SuspectNotified(_)
                 | EventKind::StateUnread { .. }
                 | EventKind::ConnectedTo(_)
-                | EventKind::Knows(_)
+                | EventKind::KnownPeers(_)
                 | EventKind::Trace(Trace::Control { .. })
         )
     }
 }
 
-/// Where the transport of every node is, for plans that name initial hosts.
+/// Returns the transport addresses of the first `nodes` hosts, for stacks that list initial hosts.
 #[must_use]
 pub fn transport_addresses(nodes: usize) -> Vec<SocketAddr> {
     (0..nodes).map(|i| addresses::transport(Host(i))).collect()

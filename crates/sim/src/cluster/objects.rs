@@ -1,29 +1,30 @@
-//! Applications that use objects which all members share.
+//! Counter and lock operations of simulated applications.
 
-use super::{Cluster, Happening};
+use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;
-use crate::history::{Asked, EventKind, ObjectCall, UseEnd};
+use crate::history::{EventKind, ObjectCall, ObjectRequest, ObjectResult};
 use rgroups_core::services::counter::{CounterAction, CounterCall};
 use rgroups_core::services::lock::{Acquire, LockName, Release};
 use rgroups_core::{Duration, OpId, OpResult, ServiceRequest};
 
-/// Uses of objects are told from everything else that an application asks by their numbers.
-const USES: u64 = 1 << 42;
+/// The first operation id of counter and lock operations. Each kind of operation has its own id
+/// range.
+const OBJECT_OPS: u64 = 1 << 42;
 
-/// Whether `op` is a use of an object.
-pub(super) fn is_use(op: OpId) -> bool {
-    op.0 >= USES
+/// Returns whether `op` is a counter or lock operation.
+pub(super) fn is_object_op(op: OpId) -> bool {
+    op.0 >= OBJECT_OPS
 }
 
-/// Which use of the run `op` is, counted from 0.
+/// Returns the zero-based index of the counter or lock operation `op` within the run.
 #[must_use]
-pub fn use_number(op: OpId) -> u64 {
-    op.0 - USES
+pub fn object_op_index(op: OpId) -> u64 {
+    op.0 - OBJECT_OPS
 }
 
 impl Cluster {
-    /// The application of `name` does something with the counter `counter`; `None` if no such node
-    /// runs. The end of it is [`EventKind::Used`].
+    /// Starts an operation on `counter` at `name`. Returns `None` if `name` is not running. The
+    /// result is recorded as [`EventKind::ObjectOpEnded`].
     pub fn count(
         &mut self,
         name: &str,
@@ -31,14 +32,14 @@ impl Cluster {
         action: CounterAction,
         within: Duration,
     ) -> Option<OpId> {
-        let op = self.begin_use(name, counter, Asked::Counter(action), within)?;
+        let op = self.begin_object_op(name, counter, ObjectRequest::Counter(action), within)?;
         let call = CounterCall { name: counter.into(), initial: 0, action };
         self.command(name, call.command(op, Some(within)));
         Some(op)
     }
 
-    /// The application of `name` acquires `lock`, and gives it back when it has had it for `hold`; `None`
-    /// if no such node runs. That it has it, or not, is [`EventKind::Used`].
+    /// Acquires `lock` at `name`, and releases it after `hold`. Returns `None` if `name` is not
+    /// running. The result is recorded as [`EventKind::ObjectOpEnded`].
     pub fn lock(
         &mut self,
         name: &str,
@@ -46,7 +47,7 @@ impl Cluster {
         within: Duration,
         hold: Duration,
     ) -> Option<OpId> {
-        let op = self.begin_use(name, lock, Asked::Lock { hold }, within)?;
+        let op = self.begin_object_op(name, lock, ObjectRequest::Lock { hold }, within)?;
         self.holds.insert(op, hold);
         let name_of_lock = LockName { name: lock.into(), permits: None };
         let acquire = Acquire { name: name_of_lock, wait: !within.is_zero() };
@@ -54,49 +55,53 @@ impl Cluster {
         Some(op)
     }
 
-    fn begin_use(
+    fn begin_object_op(
         &mut self,
         name: &str,
         object: &str,
-        asked: Asked,
+        request: ObjectRequest,
         within: Duration,
     ) -> Option<OpId> {
-        let life = self.life(name)?;
-        let op = OpId(USES + self.uses);
-        self.uses += 1;
-        let call = ObjectCall { op, object: object.into(), asked, within };
-        self.record(Some(life), EventKind::Uses(call));
-        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
-            process.uses.insert(op);
+        let incarnation = self.incarnation(name)?;
+        let op = OpId(OBJECT_OPS + self.object_ops);
+        self.object_ops += 1;
+        let call = ObjectCall { op, object: object.into(), request, within };
+        self.record(Some(incarnation), EventKind::ObjectOpStarted(call));
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
+            process.object_ops.insert(op);
         }
         Some(op)
     }
 
-    /// A use has ended; what is had is given back later.
-    pub(super) fn used(&mut self, life: Incarnation, op: OpId, result: OpResult) {
-        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
-            process.uses.remove(&op);
+    /// Records the result of an operation, and schedules the release of an acquired lock.
+    pub(super) fn object_op_ended(&mut self, incarnation: Incarnation, op: OpId, result: OpResult) {
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
+            process.object_ops.remove(&op);
         }
         let hold = self.holds.remove(&op);
         let result = match hold {
-            Some(_) => UseEnd::Locked(result.output::<Acquire>().unwrap_or_else(|e| Err(e.into()))),
-            None => {
-                UseEnd::Counted(result.output::<CounterCall>().unwrap_or_else(|e| Err(e.into())))
+            Some(_) => {
+                ObjectResult::Locked(result.output::<Acquire>().unwrap_or_else(|e| Err(e.into())))
             }
+            None => ObjectResult::Counted(
+                result.output::<CounterCall>().unwrap_or_else(|e| Err(e.into())),
+            ),
         };
-        if let (UseEnd::Locked(Ok(_)), Some(hold)) = (&result, hold) {
+        if let (ObjectResult::Locked(Ok(_)), Some(hold)) = (&result, hold) {
             let at = self.now + hold;
-            self.agenda.plan(at, Happening::GiveBack(life, op));
+            self.agenda.plan(at, SimEvent::ReleaseLock(incarnation, op));
         }
-        self.record(Some(life), EventKind::Used(op, result));
+        self.record(Some(incarnation), EventKind::ObjectOpEnded(op, result));
     }
 
-    /// The application has had it for long enough, unless it does not run.
-    pub(super) fn give_back(&mut self, life: Incarnation, hold: OpId) {
+    /// Releases a lock whose hold time has elapsed, if the process is still running.
+    pub(super) fn release_lock(&mut self, incarnation: Incarnation, hold: OpId) {
         let delay = self.settings.turn_delay;
-        let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
+        let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
+            return;
+        };
         process.commands.push_back(Release { hold }.detached());
-        self.record(Some(life), EventKind::GivesBack(hold));
-        self.wake(life, delay);
+        self.record(Some(incarnation), EventKind::LockReleased(hold));
+        self.wake(incarnation, delay);
     }
 }

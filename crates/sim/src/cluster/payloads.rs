@@ -12,7 +12,7 @@ type Shape = (Uuid, bool, Kind, usize);
 
 /// See [`SentMessage::size`](crate::history::SentMessage::size).
 pub(super) fn size(message: &Message) -> usize {
-    /// Room for the addresses and RSVP headers that are added before the message is encoded.
+    /// Allowance in bytes for the addresses and RSVP headers that are added before encoding.
     const ADDED: usize = 128;
     match message.body {
         Body::Object(_) | Body::Composite(_) => message.encoded_len() + ADDED,
@@ -29,8 +29,8 @@ pub(super) struct Payloads {
 }
 
 impl Payloads {
-    /// The body of message `id`. A second short message of the same shape could not be told from
-    /// the first, so it becomes [`SMALLEST`] bytes long.
+    /// Creates the body of message `id`. A second short message of the same shape would be
+    /// indistinguishable from the first, so it is extended to [`SMALLEST`] bytes.
     pub(super) fn make(
         &mut self,
         id: MessageId,
@@ -49,14 +49,14 @@ impl Payloads {
         kind.wrap(content)
     }
 
-    /// The message that has exactly this body, or what is wrong with it.
+    /// Returns the id of the message with exactly this body, or a description of the mismatch.
     pub(super) fn identify(
         &self,
         from: Uuid,
         multicast: bool,
         body: &Body,
     ) -> Result<MessageId, &'static str> {
-        const UNKNOWN: &str = "a message that nobody sent";
+        const UNKNOWN: &str = "the message was never sent";
         let (kind, content) = Kind::unwrap(body).ok_or("the payload type is wrong")?;
         if content.len() < SMALLEST && content.iter().all(|b| *b == 0) {
             return self.short.get(&(from, multicast, kind, content.len())).copied().ok_or(UNKNOWN);

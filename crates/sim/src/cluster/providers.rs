@@ -1,6 +1,6 @@
 //! Runs the discovery providers of simulated members.
 
-use super::{Cluster, Happening};
+use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;
 use crate::discovery;
 use rgroups_core::node::RawEvent;
@@ -20,27 +20,27 @@ impl fmt::Debug for Providers {
 }
 
 impl Cluster {
-    /// Runs a request at once. Its result reaches the node after `Settings::lookup_delay`.
+    /// Runs a request immediately. Its result reaches the node after `Settings::lookup_delay`.
     pub(super) fn run_provider(
         &mut self,
-        life: Incarnation,
+        incarnation: Incarnation,
         owner: ProtId,
         request: &ProviderRequest,
     ) {
         let hosts = self.members.len();
-        let process = self.member_of(life).and_then(|m| m.process.as_mut());
+        let process = self.member_of(incarnation).and_then(|m| m.process.as_mut());
         let Some(provider) = process.and_then(|p| p.providers.0.get_mut(&owner)) else { return };
         let outcome = request.run(provider.as_mut(), |name| discovery::resolve(name, hosts));
         if let ProviderRequest::Refresh(_) = request {
-            let result = Happening::Lookup(life, RawEvent::Lookup(owner, outcome.addresses));
+            let result = SimEvent::Lookup(incarnation, RawEvent::Lookup(owner, outcome.addresses));
             self.agenda.plan(self.now + self.settings.lookup_delay, result);
         }
     }
 
-    pub(super) fn finish_lookup(&mut self, life: Incarnation, result: RawEvent) {
-        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+    pub(super) fn finish_lookup(&mut self, incarnation: Incarnation, result: RawEvent) {
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.queue(result);
-            self.wake(life, self.settings.turn_delay);
+            self.wake(incarnation, self.settings.turn_delay);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Reading gauges of running nodes, for the oracles.
+//! Samples the gauges of running nodes for the oracles.
 
-use super::{Cluster, Happening};
+use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;
 use crate::history::EventKind;
 use rgroups_core::protocols::state::StateConfig;
@@ -12,14 +12,14 @@ impl Cluster {
         let Some(interval) = self.settings.sampling else { return };
         self.sample();
         let at = self.now + interval;
-        self.agenda.plan(at, Happening::Sample);
+        self.agenda.plan(at, SimEvent::Sample);
     }
 
-    /// Notes the gauges of every running node.
+    /// Records the gauges of every running node.
     pub fn sample(&mut self) {
         for i in 0..self.members.len() {
             let Some(process) = self.members[i].process.as_ref() else { continue };
-            let life = process.life;
+            let incarnation = process.incarnation;
             let stack = process.node.stack();
             let mut samples = vec![EventKind::Windows(windows(stack))];
             for pool in [Pool::Multicast, Pool::Unicast] {
@@ -29,59 +29,68 @@ impl Cluster {
             }
             samples.push(EventKind::Assembling(assembling(stack)));
             samples.push(EventKind::Unread(process.unread_bytes()));
-            let pieces = process.unread.iter().filter(|u| u.piece.is_some());
-            let bytes = pieces.map(|u| u.bytes).sum();
+            let chunks = process.unread.iter().filter(|u| u.chunk.is_some());
+            let bytes = chunks.map(|u| u.bytes).sum();
             if let Some(c) = self.settings.plan.config::<StateConfig>() {
                 samples.push(EventKind::StateUnread { bytes, window: c.window.0 });
             }
-            let connections = self.streams.open_at(life);
+            let connections = self.streams.open_at(incarnation);
             samples.push(EventKind::Handles { connections, timer: true });
-            for what in samples {
-                self.record(Some(life), what);
+            for sampled in samples {
+                self.record(Some(incarnation), sampled);
             }
         }
     }
 
-    /// Notes what must be nothing at rest: sends of each running node that are unresolved, and
-    /// numbers that it was asked for in vain.
+    /// Records the gauges that are checked at rest, such as each running node's unresolved sends
+    /// and the requested seqnos that it could not find.
     pub fn sample_rest(&mut self) {
         for i in 0..self.members.len() {
             let Some(process) = self.members[i].process.as_ref() else { continue };
-            let (life, stack) = (process.life, process.node.stack());
+            let (incarnation, stack) = (process.incarnation, process.node.stack());
             let (tokens, unserved) = (stack.tokens_outstanding(), unserved(stack));
             let pending =
                 gauge(stack, &["view_handler_size", "merge_in_progress", "pending_rsvp_requests"]);
             let addresses = stack.group().addresses.known().map(|(m, _)| m);
             let known = addresses.chain(windows(stack).into_iter().map(|w| w.peer)).collect();
-            self.record(Some(life), EventKind::Knows(known));
-            self.record(Some(life), EventKind::ConnectedTo(self.streams.peers_of(life)));
-            self.record(Some(life), EventKind::TokensOutstanding(tokens));
-            self.record(Some(life), EventKind::Unserved(unserved));
-            self.record(Some(life), EventKind::RequestsPending(pending));
+            self.record(Some(incarnation), EventKind::KnownPeers(known));
+            self.record(
+                Some(incarnation),
+                EventKind::ConnectedTo(self.streams.peers_of(incarnation)),
+            );
+            self.record(Some(incarnation), EventKind::TokensOutstanding(tokens));
+            self.record(Some(incarnation), EventKind::SeqnosNotFound(unserved));
+            self.record(Some(incarnation), EventKind::RequestsPending(pending));
         }
     }
 
-    /// Members of the view of `life` that have not delivered `of` up to `upto`. Who does not have
-    /// `life` in its own view yet, or any more, is not asked: its windows start elsewhere.
-    pub(super) fn who_lacks(&self, life: Incarnation, of: Uuid, upto: i64) -> Vec<(Uuid, i64)> {
-        let local = self.history.id(life);
+    /// Returns the members in the view of `incarnation` that have not delivered the messages of `of` up to
+    /// `upto`. A member whose own view does not contain `incarnation` is skipped, because its windows
+    /// start at a different seqno.
+    pub(super) fn lagging_members(
+        &self,
+        incarnation: Incarnation,
+        of: Uuid,
+        upto: i64,
+    ) -> Vec<(Uuid, i64)> {
+        let local = self.history.id(incarnation);
         let running = self.members.iter().filter_map(|m| m.process.as_ref());
         let Some(view) = running
             .clone()
-            .find(|p| p.life == life)
+            .find(|p| p.incarnation == incarnation)
             .and_then(|p| p.node.stack().group().view.clone())
         else {
             return Vec::new();
         };
-        // Traces are read after the turn, so the purge may precede a view of the same turn. Members
-        // that this view brings back were not members then.
+        // Traces are read after the turn, so the purge may precede a view installed in the same
+        // turn. Members that this view brings back were not members at the time of the purge.
         let precedes_view = || {
-            !self.history.facts_of(life).any(|(_, f)| {
-                matches!(f.what, EventKind::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)
+            !self.history.facts_of(incarnation).any(|(_, f)| {
+                matches!(f.event, EventKind::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)
             })
         };
         let returns_later = |m: Uuid| view.reunites(local, m) && precedes_view();
-        let others = running.filter(|p| p.life != life);
+        let others = running.filter(|p| p.incarnation != incarnation);
         others
             .filter_map(|p| {
                 let stack = p.node.stack();
@@ -101,12 +110,12 @@ impl Cluster {
     }
 }
 
-/// How many numbers reliable multicast was asked for and did not have.
+/// Returns the number of multicast seqnos that were requested for retransmission but not found.
 pub(super) fn unserved(stack: &Stack) -> u64 {
     gauge(stack, &["not_found"])
 }
 
-/// The sum of what all layers report under these names.
+/// Returns the sum of the named metrics over all layers.
 fn gauge(stack: &Stack, names: &[&str]) -> u64 {
     let mut sum = 0;
     stack.inspect(&mut |_, name, value| {
@@ -123,7 +132,7 @@ fn assembling(stack: &Stack) -> u64 {
 }
 
 fn windows(stack: &Stack) -> Vec<WindowGauge> {
-    let answers = stack.ask_all(|reply| Query::Windows(reply));
-    let lists = answers.into_iter();
+    let replies = stack.ask_all(|reply| Query::Windows(reply));
+    let lists = replies.into_iter();
     lists.flatten().collect()
 }

@@ -1,4 +1,4 @@
-//! The simulator itself, with a stack of a transport and one layer that sends what it is given.
+//! Tests of the simulator itself, using a minimal stack without membership or reliability.
 
 use super::*;
 use rgroups_core::plan::ProtocolConfig;
@@ -6,7 +6,7 @@ use rgroups_core::protocols::discovery::PingConfig;
 use rgroups_core::protocols::transport::UdpConfig;
 use rgroups_core::{Cx, Interests, Protocol, Spec};
 
-/// Sends what the application gives it.
+/// A layer that passes the application's messages down.
 #[derive(Debug)]
 struct Shout;
 
@@ -44,8 +44,9 @@ fn trio(seed: u64, plan: StackPlan, link: Link) -> Cluster {
 }
 
 fn delivered(cluster: &Cluster, name: &str) -> usize {
-    let life = cluster.life(name);
-    let delivered = |f: &&Fact| f.life == life && matches!(f.what, EventKind::Delivered { .. });
+    let incarnation = cluster.incarnation(name);
+    let delivered =
+        |f: &&Fact| f.incarnation == incarnation && matches!(f.event, EventKind::Delivered { .. });
     cluster.history().facts.iter().filter(delivered).count()
 }
 
@@ -57,14 +58,14 @@ fn shout_ten_times(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_multicast_datagram_reaches_everybody() {
+fn multicast_datagram_reaches_all_nodes() {
     let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
     shout_ten_times(&mut cluster);
     assert_eq!((delivered(&cluster, "B"), delivered(&cluster, "C")), (10, 10));
 }
 
 #[test]
-fn a_partition_stops_datagrams_until_it_is_healed() {
+fn partition_blocks_datagrams_until_healed() {
     let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
     cluster.partition(&[&["A", "B"], &["C"]]);
     shout_ten_times(&mut cluster);
@@ -75,7 +76,7 @@ fn a_partition_stops_datagrams_until_it_is_healed() {
 }
 
 #[test]
-fn a_frozen_node_gets_its_datagrams_when_it_resumes() {
+fn paused_node_receives_datagrams_on_resume() {
     let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
     cluster.freeze("B");
     shout_ten_times(&mut cluster);
@@ -86,17 +87,17 @@ fn a_frozen_node_gets_its_datagrams_when_it_resumes() {
 }
 
 #[test]
-fn a_killed_node_gets_nothing_and_its_next_incarnation_has_a_name_of_its_own() {
+fn restarted_node_has_a_new_name_and_receives() {
     let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
     cluster.restart("B");
     shout_ten_times(&mut cluster);
-    let life = cluster.life("B").unwrap();
-    assert_eq!(cluster.history().name(life), "B.2");
+    let incarnation = cluster.incarnation("B").unwrap();
+    assert_eq!(cluster.history().name(incarnation), "B.2");
     assert_eq!(delivered(&cluster, "B"), 10);
 }
 
 #[test]
-fn equal_seeds_give_equal_transcripts_and_others_do_not() {
+fn seed_determines_the_transcript() {
     let run = |seed| {
         let mut cluster = trio(seed, shouting(UdpConfig::default()), Link::lossy());
         for name in ["A", "B", "C"] {
@@ -110,7 +111,7 @@ fn equal_seeds_give_equal_transcripts_and_others_do_not() {
 }
 
 #[test]
-fn a_clock_that_runs_fast_still_meets_its_deadlines() {
+fn fast_clock_causes_no_busy_loop() {
     let mut cluster = Cluster::new(Settings::new(1, shouting(UdpConfig::default())));
     cluster.drift("A", 200_000);
     cluster.start("A");

@@ -1,10 +1,10 @@
-//! One turn of one node: all input that has arrived, then timers, then what the node wants done.
+//! Runs one turn of a node: pending inputs, then timers, then the node's outputs.
 
-use super::calls::is_call;
-use super::copies::Way;
-use super::member::{Appetite, Unread};
-use super::objects::is_use;
-use super::{Cluster, Happening, admission};
+use super::calls::is_rpc;
+use super::copies::Route;
+use super::member::{Consumption, Unread};
+use super::objects::is_object_op;
+use super::{Cluster, SimEvent, admission};
 use crate::connections::{Exit, Incarnation};
 use crate::history::{EventKind, MessageId};
 use crate::network::Host;
@@ -17,10 +17,10 @@ use rgroups_core::{
     AppEvent, Command, Duration, MessageList, OpId, OpResult, Operation, Time, Trace,
 };
 
-/// On connections the length goes before the packet.
+/// Size in bytes of the length prefix of a packet on a connection.
 const LENGTH_PREFIX: usize = 4;
 
-/// How a process came to its end within a turn.
+/// How a process ended during a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ending {
     Left { confirmed: bool },
@@ -28,9 +28,9 @@ enum Ending {
 }
 
 impl Cluster {
-    pub(super) fn turn(&mut self, life: Incarnation) {
+    pub(super) fn turn(&mut self, incarnation: Incarnation) {
         let (now, rows) = (self.now, self.settings.rows);
-        let Some(member) = self.member_of(life) else { return };
+        let Some(member) = self.member_of(incarnation) else { return };
         let local = member.drift.local(now);
         let Some(process) = member.process.as_mut() else { return };
         if process.turn_at != Some(now) {
@@ -42,109 +42,113 @@ impl Cluster {
         }
         let mut commands = std::mem::take(&mut process.commands);
         let consumed = std::mem::take(&mut process.consumed);
-        let inbox = process.take_inbox();
+        let inputs = process.take_inputs();
         if rows {
             for op in process.admission.admit(&process.node, &mut commands) {
-                self.record(Some(life), EventKind::Resolved(message_of(op), OpResult::Sent));
+                self.record(Some(incarnation), EventKind::Resolved(message_of(op), OpResult::Sent));
             }
         }
         for command in &commands {
             match command {
                 Command::Operation(Operation { service: rpc::SERVICE, op: Some(op), .. }) => {
-                    self.call_begins(life, *op);
+                    self.rpc_started(incarnation, *op);
                 }
                 Command::FetchState(f) => {
-                    self.record(Some(life), EventKind::FetchesState(f.op, f.timeout));
+                    self.record(Some(incarnation), EventKind::FetchesState(f.op, f.timeout));
                 }
                 _ => {}
             }
         }
-        for event in &inbox {
-            self.with_streams(|s, around| s.taken(life, event, around));
+        for event in &inputs {
+            self.with_streams(|s, cx| s.taken(incarnation, event, cx));
         }
-        let worked = self.guarded(life, |node| {
+        let worked = self.guarded(incarnation, |node| {
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
-            for event in inbox {
+            for event in inputs {
                 node.receive(local, event);
             }
             admission::submit(node, local, commands);
             node.advance(local, false);
             node.end_turn(local);
         });
-        self.busy += 1;
+        self.turn_count += 1;
         if worked {
-            self.drain(life, local);
+            self.drain(incarnation, local);
         }
-        self.plan_next_turn(life);
+        self.plan_next_turn(incarnation);
     }
 
-    /// Runs `f` on the node. A panic ends the process, and the run goes on to tell of it.
-    fn guarded(&mut self, life: Incarnation, f: impl FnOnce(&mut Node)) -> bool {
-        let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else {
+    /// Runs `f` on the node. A panic is recorded and halts the simulation. Returns whether `f`
+    /// completed.
+    fn guarded(&mut self, incarnation: Incarnation, f: impl FnOnce(&mut Node)) -> bool {
+        let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
             return false;
         };
         let node = &mut process.node;
         match panics::guarded(|| f(node)) {
             Ok(()) => true,
             Err(text) => {
-                self.record(Some(life), EventKind::Panicked(text));
+                self.record(Some(incarnation), EventKind::Panicked(text));
                 self.halted = true;
                 false
             }
         }
     }
 
-    /// Does what the node wants done, and notes what it tells.
-    fn drain(&mut self, life: Incarnation, local: Time) {
-        let mut ending = self.drain_polls(life, local);
+    /// Performs the node's pending I/O and records its events.
+    fn drain(&mut self, incarnation: Incarnation, local: Time) {
+        let mut ending = self.drain_polls(incarnation, local);
         if ending.is_some() {
-            let stopped = self.guarded(life, |node| {
+            let stopped = self.guarded(incarnation, |node| {
                 node.stack_mut().stop(local);
                 node.end_turn(local);
             });
             if stopped {
-                // What the stack said while it ran counts, not that it is finished now.
-                let later = self.drain_polls(life, local);
+                // The ending reported while the stack ran takes precedence over the one that `stop`
+                // causes.
+                let later = self.drain_polls(incarnation, local);
                 ending = ending.or(later);
             }
         }
         let Some(ending) = ending else { return };
-        let Some(process) = self.member_of(life).and_then(|m| m.process.as_ref()) else { return };
+        let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_ref()) else {
+            return;
+        };
         let unresolved = process.node.stack().tokens_outstanding();
         let unserved = super::sampling::unserved(process.node.stack());
         let timer = process.node.poll_deadline().is_some();
-        let connections = self.streams.open_at(life);
+        let connections = self.streams.open_at(incarnation);
         if ending != Ending::Failed {
-            self.record(Some(life), EventKind::Handles { connections, timer });
+            self.record(Some(incarnation), EventKind::Handles { connections, timer });
         }
-        self.record(Some(life), EventKind::Unserved(unserved));
-        self.record(Some(life), EventKind::TokensOutstanding(unresolved));
+        self.record(Some(incarnation), EventKind::SeqnosNotFound(unserved));
+        self.record(Some(incarnation), EventKind::TokensOutstanding(unresolved));
         let confirmed = ending == Ending::Left { confirmed: true };
-        self.record(Some(life), EventKind::Left { confirmed });
-        self.end_process(life, Exit::Orderly);
+        self.record(Some(incarnation), EventKind::Left { confirmed });
+        self.end_process(incarnation, Exit::Orderly);
     }
 
-    fn drain_polls(&mut self, life: Incarnation, local: Time) -> Option<Ending> {
+    fn drain_polls(&mut self, incarnation: Incarnation, local: Time) -> Option<Ending> {
         let mut ending = None;
-        let host = self.history.lives[life.0].host;
-        while let Some((_, fact)) = self.node_of(life)?.poll_trace() {
-            self.note_trace(life, fact);
+        let host = self.history.incarnations[incarnation.0].host;
+        while let Some((_, fact)) = self.node_of(incarnation)?.poll_trace() {
+            self.record_trace(incarnation, fact);
         }
-        while let Some(event) = self.node_of(life)?.poll_app() {
-            ending = self.tell_application(life, local, event).or(ending);
+        while let Some(event) = self.node_of(incarnation)?.poll_app() {
+            ending = self.notify_application(incarnation, local, event).or(ending);
         }
-        while let Some(op) = self.node_of(life)?.poll_raw() {
+        while let Some(op) = self.node_of(incarnation)?.poll_raw() {
             match op {
-                RawOp::Provider(owner, request) => self.run_provider(life, owner, &request),
+                RawOp::Provider(owner, request) => self.run_provider(incarnation, owner, &request),
                 RawOp::Datagram { to, bytes, segment_size } => {
                     let address = match to {
                         Cast::Group | Cast::Discovery => None,
                         Cast::To(address) => Some(address),
                     };
                     for bytes in RawOp::segments(bytes, segment_size) {
-                        self.watch_packet(life, Way::Datagram(address), &bytes);
+                        self.watch_packet(incarnation, Route::Datagram(address), &bytes);
                         self.count_packet(&bytes);
                         self.send_datagram(host, to, &bytes);
                     }
@@ -153,144 +157,144 @@ impl Cluster {
                 op @ (RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. }) => {
                     if let RawOp::Write { conn, bytes } = &op {
                         let length = bytes.len().min(LENGTH_PREFIX);
-                        self.watch_packet(life, Way::Connection(*conn), &bytes[length..]);
+                        self.watch_packet(incarnation, Route::Connection(*conn), &bytes[length..]);
                         self.count_packet(&bytes.slice(length..));
                     }
-                    self.with_streams(|s, around| s.op(host, life, op, around));
+                    self.with_streams(|s, cx| s.op(host, incarnation, op, cx));
                 }
             }
         }
         ending
     }
 
-    fn node_of(&mut self, life: Incarnation) -> Option<&mut Node> {
-        Some(&mut self.member_of(life)?.process.as_mut()?.node)
+    fn node_of(&mut self, incarnation: Incarnation) -> Option<&mut Node> {
+        Some(&mut self.member_of(incarnation)?.process.as_mut()?.node)
     }
 
-    fn note_trace(&mut self, life: Incarnation, fact: Trace) {
+    fn record_trace(&mut self, incarnation: Incarnation, fact: Trace) {
         if let Trace::Purged { of, upto } = fact {
-            let behind = self.who_lacks(life, of, upto);
+            let behind = self.lagging_members(incarnation, of, upto);
             if !behind.is_empty() {
-                self.record(Some(life), EventKind::PurgedTooEarly { of, upto, behind });
+                self.record(Some(incarnation), EventKind::PurgedTooEarly { of, upto, behind });
             }
         }
-        self.record(Some(life), EventKind::Trace(fact));
+        self.record(Some(incarnation), EventKind::Trace(fact));
     }
 
-    fn tell_application(
+    fn notify_application(
         &mut self,
-        life: Incarnation,
+        incarnation: Incarnation,
         local: Time,
         event: AppEvent,
     ) -> Option<Ending> {
-        if self.map_takes(life, &event) {
+        if self.offer_to_map(incarnation, &event) {
             return None;
         }
-        let what = match event {
+        let recorded = match event {
             AppEvent::Deliver(batch) => {
-                self.deliver(life, batch.into_list());
+                self.deliver(incarnation, batch.into_list());
                 return None;
             }
             AppEvent::NotUniform => EventKind::NotUniform,
             AppEvent::Undelivered { by } => EventKind::Undelivered(by),
             AppEvent::View(v) => EventKind::View(v),
-            AppEvent::Resolved { op, result } if is_use(op) => {
-                self.used(life, op, result);
+            AppEvent::Resolved { op, result } if is_object_op(op) => {
+                self.object_op_ended(incarnation, op, result);
                 return None;
             }
             AppEvent::Resolved { op, result } if super::flushes::is_flush(op) => {
                 EventKind::Flushed(op, result)
             }
-            AppEvent::Resolved { op, result } if is_call(op) => {
-                self.call_ended(life, op, result);
+            AppEvent::Resolved { op, result } if is_rpc(op) => {
+                self.rpc_ended(incarnation, op, result);
                 return None;
             }
             AppEvent::Notice(notice) => {
                 if let Some(request) = notice.body.get() {
-                    self.requested(life, local, request);
+                    self.requested(incarnation, local, request);
                 }
                 let LockLost { hold, why } = notice.body.take()?;
                 EventKind::LockLost(hold, why)
             }
             AppEvent::Resolved { op, result } => {
-                self.member_of(life)?.process.as_mut()?.admission.answered(op);
+                self.member_of(incarnation)?.process.as_mut()?.admission.resolved(op);
                 EventKind::Resolved(message_of(op), result)
             }
             AppEvent::Blocked { op, by, .. } => EventKind::Blocked(op.map(message_of), by),
-            AppEvent::Suspected(s) => EventKind::ToldOfSuspect(s.member),
+            AppEvent::Suspected(s) => EventKind::SuspectNotified(s.member),
             AppEvent::Rejoining { reason } => EventKind::Rejoining(reason),
             AppEvent::Disconnected { confirmed } => return Some(Ending::Left { confirmed }),
             AppEvent::ConnectFailed { reason } => {
-                self.record(Some(life), EventKind::ConnectFailed(reason));
+                self.record(Some(incarnation), EventKind::ConnectFailed(reason));
                 return Some(Ending::Failed);
             }
             AppEvent::StateRequested { request, by } => {
-                self.state_requested(life, request, by);
+                self.state_requested(incarnation, request, by);
                 return None;
             }
             AppEvent::StateFetched { op, result } => {
-                self.state_fetched(life, op, result);
+                self.state_fetched(incarnation, op, result);
                 return None;
             }
             AppEvent::StateBegins { .. }
             | AppEvent::StatePart { .. }
             | AppEvent::StateEnds { .. } => {
-                self.state_piece(life, event);
+                self.state_chunk(incarnation, event);
                 return None;
             }
-            // Events that were added to the core later concern services that are not simulated.
+            // The remaining events concern features that the simulated application does not use.
             _ => return None,
         };
-        self.record(Some(life), what);
+        self.record(Some(incarnation), recorded);
         None
     }
 
-    fn deliver(&mut self, life: Incarnation, delivery: MessageList) {
+    fn deliver(&mut self, incarnation: Incarnation, delivery: MessageList) {
         let MessageList { from, multicast, messages } = delivery;
         for m in messages {
             let bytes = m.length() as u64;
             let named = self.payloads.identify(from, multicast, &m.body);
-            let what = match named {
+            let recorded = match named {
                 Ok(message) => EventKind::Delivered { message, from, multicast },
                 Err(why) => EventKind::Garbled { from, why },
             };
-            self.record(Some(life), what);
+            self.record(Some(incarnation), recorded);
             let single = MessageList { from, multicast, messages: vec![m] };
             let unread = Unread {
                 bytes,
                 message: named.ok(),
                 receipt: single.consumed(),
-                ..Unread::nothing(from)
+                ..Unread::empty(from)
             };
-            if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+            if let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
                 if let (true, Ok(id)) = (multicast, named) {
                     p.contents.push(id);
                 }
                 p.unread.push_back(unread);
             }
         }
-        self.consume(life);
+        self.consume(incarnation);
     }
 
-    /// The application takes what it wants at the moment.
-    pub(super) fn consume(&mut self, life: Incarnation) {
-        let Some(member) = self.member_of(life) else { return };
-        let appetite = member.appetite;
+    /// Lets the application consume, as far as its consumption rate allows.
+    pub(super) fn consume(&mut self, incarnation: Incarnation) {
+        let Some(member) = self.member_of(incarnation) else { return };
+        let consumption = member.consumption;
         let Some(process) = member.process.as_mut() else { return };
-        match appetite {
-            Appetite::Nothing => {}
-            Appetite::Everything => {
+        match consumption {
+            Consumption::Stopped => {}
+            Consumption::Unlimited => {
                 if process.unread.is_empty() {
                     return;
                 }
                 let all = std::mem::take(&mut process.unread);
                 let taken: Vec<MessageId> = all.iter().filter_map(|u| u.message).collect();
                 all.into_iter().for_each(|u| member.take(u));
-                taken.into_iter().for_each(|m| self.record(Some(life), EventKind::Taken(m)));
+                taken.into_iter().for_each(|m| self.record(Some(incarnation), EventKind::Taken(m)));
                 let delay = self.settings.turn_delay;
-                self.wake(life, delay);
+                self.wake(incarnation, delay);
             }
-            Appetite::Rate(rate) => {
+            Consumption::Rate(rate) => {
                 if process.consumption_planned {
                     return;
                 }
@@ -298,36 +302,36 @@ impl Cluster {
                 let takes = Duration::from_nanos(next.bytes * 1_000_000_000 / rate.max(1));
                 process.consumption_planned = true;
                 let at = self.now + takes;
-                self.agenda.plan(at, Happening::Consume(life));
+                self.agenda.plan(at, SimEvent::Consume(incarnation));
             }
         }
     }
 
-    pub(super) fn consume_one(&mut self, life: Incarnation) {
+    pub(super) fn consume_one(&mut self, incarnation: Incarnation) {
         let delay = self.settings.turn_delay;
-        let Some(member) = self.member_of(life) else { return };
-        let appetite = member.appetite;
+        let Some(member) = self.member_of(incarnation) else { return };
+        let consumption = member.consumption;
         let Some(process) = member.process.as_mut() else { return };
         process.consumption_planned = false;
-        if appetite == Appetite::Nothing || process.frozen {
+        if consumption == Consumption::Stopped || process.frozen {
             return;
         }
         if let Some(u) = process.unread.pop_front() {
             let taken = u.message;
             member.take(u);
-            taken.into_iter().for_each(|m| self.record(Some(life), EventKind::Taken(m)));
-            self.wake(life, delay);
+            taken.into_iter().for_each(|m| self.record(Some(incarnation), EventKind::Taken(m)));
+            self.wake(incarnation, delay);
         }
-        self.consume(life);
+        self.consume(incarnation);
     }
 
-    /// Notes what a packet must not be: too large, or an unreliable message again.
-    fn watch_packet(&mut self, life: Incarnation, way: Way, packet: &[u8]) {
+    /// Records a violation if a packet is oversized or repeats an unreliable message.
+    fn watch_packet(&mut self, incarnation: Incarnation, route: Route, packet: &[u8]) {
         if packet.len() > self.packet_limit {
-            self.record(Some(life), EventKind::OversizedPacket(packet.len()));
+            self.record(Some(incarnation), EventKind::OversizedPacket(packet.len()));
         }
-        for m in self.unreliable.leave(way, packet) {
-            self.record(Some(life), EventKind::SentAgain(m));
+        for m in self.unreliable.record_sent(route, packet) {
+            self.record(Some(incarnation), EventKind::UnreliableRepeated(m));
         }
     }
 
@@ -348,7 +352,7 @@ impl Cluster {
     }
 
     fn send_datagram_to(&mut self, from: Host, to: Host, cast: Cast, packet: Bytes) {
-        let filtered = if self.network.looks_into_packets() {
+        let filtered = if self.network.inspects_packets() {
             self.network.filter(from, to, packet)
         } else {
             Some(crate::network::Filtered { packet, extra_delay: Duration::ZERO })
@@ -356,9 +360,9 @@ impl Cluster {
         let Some(filtered) = filtered else { return };
         let length = filtered.packet.len();
         let arrivals = self.network.arrivals(from, to, length, self.now, &mut self.rng);
-        let way = self.count_departure(from, to, &filtered.packet, &arrivals);
+        let in_flight = self.count_departure(from, to, &filtered.packet, &arrivals);
         for at in arrivals {
-            let way = way.clone();
+            let in_flight = in_flight.clone();
             let bytes = filtered.packet.clone();
             let event = match cast {
                 Cast::Discovery => RawEvent::Discovery { bytes },
@@ -366,17 +370,18 @@ impl Cluster {
                     RawEvent::Datagram { from: addresses::transport(from), bytes }
                 }
             };
-            self.agenda.plan(at + filtered.extra_delay, Happening::Datagram { to, event, way });
+            self.agenda
+                .plan(at + filtered.extra_delay, SimEvent::Datagram { to, event, in_flight });
         }
     }
 
-    fn plan_next_turn(&mut self, life: Incarnation) {
+    fn plan_next_turn(&mut self, incarnation: Incarnation) {
         let now = self.now;
-        let Some(member) = self.member_of(life) else { return };
+        let Some(member) = self.member_of(incarnation) else { return };
         let drift = member.drift;
         let Some(process) = member.process.as_ref() else { return };
         let Some(deadline) = process.node.poll_deadline() else { return };
-        self.wake(life, drift.global(deadline).since(now));
+        self.wake(incarnation, drift.global(deadline).since(now));
     }
 }
 

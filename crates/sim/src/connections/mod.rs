@@ -1,8 +1,9 @@
-//! Simulated TCP: connecting, refusing, byte streams with finite buffers, orderly ends and resets.
+//! Simulated TCP: connection setup and refusal, byte streams with finite buffers, orderly closes
+//! and resets.
 //!
-//! Kernels are simulated, not only processes: a frozen process still accepts connections and fills
-//! its buffers; a killed one has its connections closed by its kernel; a machine without power
-//! answers nothing, and whoever writes to it finds out late. Loss costs time, never bytes.
+//! The model includes the kernel. A paused process still accepts connections and fills its buffers.
+//! The kernel closes the connections of a killed process. A powered-off host does not respond, so a
+//! writer detects the failure only after a timeout. Packet loss delays data but never drops it.
 
 mod stream;
 
@@ -16,25 +17,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use stream::{Closing, End, Segment, Stream};
 
-/// One incarnation of a node: a process from its start to its end.
+/// One incarnation of a node: a process from its start to its exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub usize);
 
 /// Properties of the simulated kernels.
 #[derive(Clone, Copy, Debug)]
 pub struct Kernel {
-    /// Bytes that may be under way or unread in one direction of a connection (both socket
-    /// buffers together).
+    /// Maximum bytes in flight or unread in one direction of a connection (the sum of both socket
+    /// buffers).
     pub window: usize,
-    /// How long an opener waits for an answer.
+    /// Timeout of a connection attempt.
     pub connect_timeout: Duration,
-    /// How long unacknowledged bytes are repeated before the connection is given up.
+    /// How long unacknowledged data is retransmitted before the connection is aborted.
     pub give_up: Duration,
-    /// How long after a heal the first repetition gets through.
+    /// Minimum delay between a heal and the first successful retransmission.
     pub repeat: Duration,
-    /// Cut what is written into pieces of random size.
+    /// Whether writes are split into chunks of random size.
     pub chunking: bool,
-    /// Connections that may wait for the process to accept them.
+    /// Maximum number of connections waiting for the process to accept them.
     pub backlog: usize,
 }
 
@@ -51,104 +52,104 @@ impl Default for Kernel {
     }
 }
 
-/// How a process ends, as its kernel sees it.
+/// How a process exits, as seen by its kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// In order: what was written still goes out.
+    /// A clean exit. Written data is still sent.
     Orderly,
-    /// Killed: the kernel closes what is open.
+    /// The process was killed. The kernel closes its connections.
     Killed,
-    /// The machine lost its power: silence.
+    /// The host lost power. Peers are not notified.
     PowerOff,
 }
 
-/// A step of a connection that was planned for later.
+/// A scheduled connection event.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// The request to connect arrives.
+    /// The connection request arrives.
     Request(u64),
-    /// The opener learns that the connection stands.
+    /// The opener learns that the connection is established.
     Established(u64),
-    /// The opener learns that it failed.
+    /// The opener learns that the connection attempt failed.
     Failed {
         /// The connection.
         stream: u64,
-        /// Somebody said so.
+        /// Whether the peer refused the connection, as opposed to a timeout.
         refused: bool,
     },
-    /// Something arrives at the other side of `from`.
+    /// A segment arrives at the end opposite `from`.
     Arrive {
         /// The connection.
         stream: u64,
-        /// Who sent it.
+        /// The sending end.
         from: End,
-        /// What.
+        /// The segment.
         segment: Segment,
     },
-    /// What was held back because of a partition is tried again.
+    /// Segments that a partition held back are retransmitted.
     Retry {
         /// The connection.
         stream: u64,
-        /// Whose bytes.
+        /// The sending end.
         from: End,
     },
-    /// If still nothing got through since then, the connection is given up.
+    /// The connection is aborted if it has been stalled since `stuck_since`.
     GiveUp {
         /// The connection.
         stream: u64,
-        /// Whose bytes.
+        /// The sending end.
         from: End,
-        /// Since when it is stuck.
+        /// The time at which the stall began.
         stuck_since: Time,
     },
 }
 
-/// What connections want of their surroundings.
+/// An action that the owner of [`Streams`] must perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Call [`Streams::step`] then.
+    /// Call [`Streams::step`] at this time.
     Plan(Time, Step),
-    /// Tell a process.
-    Tell(Incarnation, RawEvent),
+    /// Deliver this event to the process.
+    Notify(Incarnation, RawEvent),
 }
 
-/// What connections need from their surroundings.
+/// The simulator state that connection operations use.
 #[derive(Debug)]
-pub struct Surroundings<'a> {
-    /// The time.
+pub struct Context<'a> {
+    /// The current simulated time.
     pub now: Time,
     /// The network.
     pub net: &'a mut Network,
-    /// Chance.
+    /// The random number generator.
     pub rng: &'a mut Rng,
-    /// What is to be done, in order.
+    /// Collects the resulting effects, in order.
     pub out: &'a mut Vec<Effect>,
 }
 
 /// All connections, listeners and kernels.
 #[derive(Debug)]
 pub struct Streams {
-    /// What the kernels are like.
+    /// The properties shared by all kernels.
     pub kernel: Kernel,
     streams: BTreeMap<u64, Stream>,
     ends: BTreeMap<(Incarnation, ConnId), (u64, End)>,
     listeners: BTreeMap<SocketAddr, Listener>,
     hosts: BTreeMap<IpAddr, Host>,
-    dark: BTreeSet<Host>,
+    powered_off: BTreeSet<Host>,
     next_stream: u64,
     next_accepted: u64,
 }
 
 #[derive(Debug)]
 struct Listener {
-    life: Incarnation,
+    incarnation: Incarnation,
     port: Port,
-    /// Accepted by the kernel, not yet taken by the process.
+    /// Connections accepted by the kernel but not yet by the process.
     waiting: usize,
 }
 
 impl Streams {
-    /// No connection yet.
+    /// Creates a model without hosts or connections.
     #[must_use]
     pub fn new(kernel: Kernel) -> Self {
         Self {
@@ -157,45 +158,45 @@ impl Streams {
             ends: BTreeMap::new(),
             listeners: BTreeMap::new(),
             hosts: BTreeMap::new(),
-            dark: BTreeSet::new(),
+            powered_off: BTreeSet::new(),
             next_stream: 0,
             next_accepted: 0,
         }
     }
 
-    /// `host` has this address.
+    /// Registers the address of `host`.
     pub fn add_host(&mut self, ip: IpAddr, host: Host) {
         self.hosts.insert(ip, host);
     }
 
-    /// The host with this address.
+    /// Returns the host with this address.
     #[must_use]
     pub fn host_at(&self, ip: IpAddr) -> Option<Host> {
         self.hosts.get(&ip).copied()
     }
 
-    /// `life` listens at `at`.
-    pub fn listen(&mut self, life: Incarnation, port: Port, at: SocketAddr) {
-        self.listeners.insert(at, Listener { life, port, waiting: 0 });
+    /// Registers a listener of `incarnation` at address `at`.
+    pub fn listen(&mut self, incarnation: Incarnation, port: Port, at: SocketAddr) {
+        self.listeners.insert(at, Listener { incarnation, port, waiting: 0 });
     }
 
-    /// The machine has power again.
-    pub fn power_on(&mut self, host: Host, around: &mut Surroundings<'_>) {
-        if self.dark.remove(&host) {
-            self.healed(around);
+    /// Restores power to `host`.
+    pub fn power_on(&mut self, host: Host, cx: &mut Context<'_>) {
+        if self.powered_off.remove(&host) {
+            self.healed(cx);
         }
     }
 
-    /// How many connections are known to a process of `life`.
+    /// Returns the number of connections that `incarnation` holds.
     #[must_use]
-    pub fn open_at(&self, life: Incarnation) -> usize {
-        self.ends.range((life, ConnId(0))..=(life, ConnId(u64::MAX))).count()
+    pub fn open_at(&self, incarnation: Incarnation) -> usize {
+        self.ends.range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX))).count()
     }
 
-    /// Who is at the other end of each connection that stands between the transport of `life` and another.
+    /// Returns the peer of each established transport connection of `incarnation`.
     #[must_use]
-    pub fn peers_of(&self, life: Incarnation) -> Vec<Incarnation> {
-        let ends = self.ends.range((life, ConnId(0))..=(life, ConnId(u64::MAX)));
+    pub fn peers_of(&self, incarnation: Incarnation) -> Vec<Incarnation> {
+        let ends = self.ends.range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX)));
         let peers = ends.filter_map(|(_, (id, end))| {
             let stream = self.streams.get(id).filter(|s| s.port == Port::Transport)?;
             stream.open_at(*end).and(stream.open_at(end.other()))
@@ -203,18 +204,21 @@ impl Streams {
         peers.map(|(peer, _)| peer).collect()
     }
 
-    /// `life` wants something done. Datagrams and the end of the process are not handled here.
-    pub fn op(&mut self, host: Host, life: Incarnation, op: RawOp, around: &mut Surroundings<'_>) {
+    /// Performs a connection operation for `incarnation`. Other operations, such as datagrams and process
+    /// exit, are ignored.
+    pub fn op(&mut self, host: Host, incarnation: Incarnation, op: RawOp, cx: &mut Context<'_>) {
         match op {
-            RawOp::Connect { conn, port, to } => self.connect((host, life), conn, port, to, around),
-            RawOp::Write { conn, bytes } => self.write(life, conn, bytes, around),
+            RawOp::Connect { conn, port, to } => {
+                self.connect((host, incarnation), conn, port, to, cx)
+            }
+            RawOp::Write { conn, bytes } => self.write(incarnation, conn, bytes, cx),
             RawOp::Close { conn, how } => {
-                if let Some(&(id, end)) = self.ends.get(&(life, conn)) {
+                if let Some(&(id, end)) = self.ends.get(&(incarnation, conn)) {
                     let how = match how {
                         node::Closing::Orderly | node::Closing::AfterPeer => Closing::Orderly,
                         node::Closing::Abort => Closing::Abort,
                     };
-                    self.close(id, end, how, around);
+                    self.close(id, end, how, cx);
                 }
             }
             RawOp::Datagram { .. } | RawOp::Provider(..) | RawOp::Finished => {}
@@ -223,161 +227,164 @@ impl Streams {
 
     fn connect(
         &mut self,
-        (host, life): (Host, Incarnation),
+        (host, incarnation): (Host, Incarnation),
         conn: ConnId,
         port: Port,
         to: SocketAddr,
-        around: &mut Surroundings<'_>,
+        cx: &mut Context<'_>,
     ) {
         let id = self.next_stream;
         self.next_stream += 1;
         let target = self.hosts.get(&to.ip()).copied();
-        self.streams.insert(id, Stream::opening((host, life), conn, port, to, target));
-        self.ends.insert((life, conn), (id, End::Opener));
-        let limit = around.now + self.kernel.connect_timeout;
-        around.out.push(Effect::Plan(limit, Step::Failed { stream: id, refused: false }));
+        self.streams.insert(id, Stream::opening((host, incarnation), conn, port, to, target));
+        self.ends.insert((incarnation, conn), (id, End::Opener));
+        let limit = cx.now + self.kernel.connect_timeout;
+        cx.out.push(Effect::Plan(limit, Step::Failed { stream: id, refused: false }));
         if let Some(target) = target {
-            let at = around.now + around.flight(host, target);
-            around.out.push(Effect::Plan(at, Step::Request(id)));
+            let at = cx.now + cx.flight(host, target);
+            cx.out.push(Effect::Plan(at, Step::Request(id)));
         }
     }
 
     fn write(
         &mut self,
-        life: Incarnation,
+        incarnation: Incarnation,
         conn: ConnId,
         bytes: Bytes,
-        around: &mut Surroundings<'_>,
+        cx: &mut Context<'_>,
     ) {
-        let Some(&(id, end)) = self.ends.get(&(life, conn)) else { return };
+        let Some(&(id, end)) = self.ends.get(&(incarnation, conn)) else { return };
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let bytes = match stream.host(end.other()) {
-            Some(to) if stream.port == Port::Transport && around.net.looks_into_packets() => {
-                filter_frames(stream.host_of(end), to, bytes, around.net)
+            Some(to) if stream.port == Port::Transport && cx.net.inspects_packets() => {
+                filter_frames(stream.host_of(end), to, bytes, cx.net)
             }
             _ => bytes,
         };
         stream.side(end).queued.push_back(bytes);
-        stream.pump(id, end, &self.kernel, around);
+        stream.pump(id, end, &self.kernel, cx);
     }
 
-    /// A planned step is due.
-    pub fn step(&mut self, step: Step, around: &mut Surroundings<'_>) {
+    /// Runs a scheduled step.
+    pub fn step(&mut self, step: Step, cx: &mut Context<'_>) {
         match step {
-            Step::Request(id) => self.request_arrives(id, around),
+            Step::Request(id) => self.request_arrives(id, cx),
             Step::Established(id) => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
-                if let Some((life, conn)) = stream.establish() {
-                    around.out.push(Effect::Tell(life, RawEvent::Connected { conn }));
+                if let Some((incarnation, conn)) = stream.establish() {
+                    cx.out.push(Effect::Notify(incarnation, RawEvent::Connected { conn }));
                 }
-                stream.pump(id, End::Opener, &self.kernel, around);
+                stream.pump(id, End::Opener, &self.kernel, cx);
             }
             Step::Failed { stream: id, refused } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
-                if let Some((life, conn)) = stream.fail() {
-                    self.ends.remove(&(life, conn));
+                if let Some((incarnation, conn)) = stream.fail() {
+                    self.ends.remove(&(incarnation, conn));
                     let event = RawEvent::ConnectFailed { conn, refused };
-                    around.out.push(Effect::Tell(life, event));
+                    cx.out.push(Effect::Notify(incarnation, event));
                 }
                 self.remove_if_over(id);
             }
             Step::Arrive { stream: id, from, segment } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
-                let blocked = stream.is_blocked(from, &self.dark, around.net);
+                let blocked = stream.is_blocked(from, &self.powered_off, cx.net);
                 if blocked || stream.has_held(from) {
-                    let since = stream.hold(from, segment, around.now);
+                    let since = stream.hold(from, segment, cx.now);
                     let at = since + self.kernel.give_up;
                     let step = Step::GiveUp { stream: id, from, stuck_since: since };
-                    around.out.push(Effect::Plan(at, step));
+                    cx.out.push(Effect::Plan(at, step));
                 } else {
-                    self.arrive(id, from, segment, around);
+                    self.arrive(id, from, segment, cx);
                 }
             }
-            Step::Retry { stream: id, from } => self.retry(id, from, around),
+            Step::Retry { stream: id, from } => self.retry(id, from, cx),
             Step::GiveUp { stream: id, from, stuck_since } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if stream.stuck_since(from) == Some(stuck_since) {
-                    let told = stream.shut(from);
-                    self.tell_closed(told, true, around);
+                    let to_notify = stream.shut(from);
+                    self.notify_closed(to_notify, true, cx);
                     self.remove_if_over(id);
                 }
             }
         }
     }
 
-    fn request_arrives(&mut self, id: u64, around: &mut Surroundings<'_>) {
+    fn request_arrives(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let Some(target) = stream.host(End::Acceptor) else { return };
         let opener = stream.host_of(End::Opener);
-        let silent = self.dark.contains(&target)
-            || !around.net.reaches(opener, target)
-            || !around.net.reaches(target, opener);
+        let silent = self.powered_off.contains(&target)
+            || !cx.net.reaches(opener, target)
+            || !cx.net.reaches(target, opener);
         if silent {
             return;
         }
-        let answer_at = around.now + around.flight(target, opener);
+        let reply_at = cx.now + cx.flight(target, opener);
         match self.listeners.get_mut(&stream.to) {
             Some(l) if l.waiting >= self.kernel.backlog => {}
             Some(l) => {
                 l.waiting += 1;
                 let conn = ConnId(RawOp::ACCEPTED + self.next_accepted);
                 self.next_accepted += 1;
-                let from = stream.accept(l.life, conn, answer_at);
-                self.ends.insert((l.life, conn), (id, End::Acceptor));
+                let from = stream.accept(l.incarnation, conn, reply_at);
+                self.ends.insert((l.incarnation, conn), (id, End::Acceptor));
                 let event = RawEvent::Accepted { conn, port: l.port, from };
-                around.out.push(Effect::Tell(l.life, event));
-                around.out.push(Effect::Plan(answer_at, Step::Established(id)));
+                cx.out.push(Effect::Notify(l.incarnation, event));
+                cx.out.push(Effect::Plan(reply_at, Step::Established(id)));
             }
             None => {
                 let step = Step::Failed { stream: id, refused: true };
-                around.out.push(Effect::Plan(answer_at, step));
+                cx.out.push(Effect::Plan(reply_at, step));
             }
         }
     }
 
-    fn arrive(&mut self, id: u64, from: End, segment: Segment, around: &mut Surroundings<'_>) {
+    fn arrive(&mut self, id: u64, from: End, segment: Segment, cx: &mut Context<'_>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let at = from.other();
         match (segment, stream.open_at(at)) {
-            (Segment::Data(bytes), Some((life, conn))) => {
-                around.out.push(Effect::Tell(life, RawEvent::Received { conn, bytes }));
+            (Segment::Data(bytes), Some((incarnation, conn))) => {
+                cx.out.push(Effect::Notify(incarnation, RawEvent::Received { conn, bytes }));
             }
-            // Nobody is there who could read it.
-            (Segment::Data(_), None) => stream.send_reset(id, at, around),
+            // The receiving end is closed.
+            (Segment::Data(_), None) => stream.send_reset(id, at, cx),
             (Segment::Fin, _) => {
-                let told = stream.shut(at);
-                self.tell_closed(told, false, around);
+                let to_notify = stream.shut(at);
+                self.notify_closed(to_notify, false, cx);
             }
             (Segment::Reset, _) => {
-                let told = [stream.shut(at), stream.shut(from)];
-                self.tell_closed(told[0], true, around);
-                self.tell_closed(told[1], true, around);
+                let to_notify = [stream.shut(at), stream.shut(from)];
+                self.notify_closed(to_notify[0], true, cx);
+                self.notify_closed(to_notify[1], true, cx);
             }
         }
         self.remove_if_over(id);
     }
 
-    fn retry(&mut self, id: u64, from: End, around: &mut Surroundings<'_>) {
+    fn retry(&mut self, id: u64, from: End, cx: &mut Context<'_>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        if stream.is_blocked(from, &self.dark, around.net) {
+        if stream.is_blocked(from, &self.powered_off, cx.net) {
             return;
         }
         for segment in stream.release(from) {
-            self.arrive(id, from, segment, around);
+            self.arrive(id, from, segment, cx);
         }
     }
 
-    /// A process has taken an event out of its kernel's buffers: there is room again.
-    pub fn taken(&mut self, life: Incarnation, event: &RawEvent, around: &mut Surroundings<'_>) {
+    /// Frees kernel buffer or backlog capacity after a process has read `event`.
+    pub fn taken(&mut self, incarnation: Incarnation, event: &RawEvent, cx: &mut Context<'_>) {
         match event {
             RawEvent::Received { conn, bytes } => {
-                let Some(&(id, end)) = self.ends.get(&(life, *conn)) else { return };
+                let Some(&(id, end)) = self.ends.get(&(incarnation, *conn)) else { return };
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 stream.acknowledge(end.other(), bytes.len());
-                stream.pump(id, end.other(), &self.kernel, around);
+                stream.pump(id, end.other(), &self.kernel, cx);
             }
             RawEvent::Accepted { port, .. } => {
-                let taken = self.listeners.values_mut().find(|l| l.life == life && l.port == *port);
+                let taken = self
+                    .listeners
+                    .values_mut()
+                    .find(|l| l.incarnation == incarnation && l.port == *port);
                 if let Some(l) = taken {
                     l.waiting = l.waiting.saturating_sub(1);
                 }
@@ -393,76 +400,70 @@ impl Streams {
         }
     }
 
-    /// A process is gone.
-    pub fn exit(
-        &mut self,
-        host: Host,
-        life: Incarnation,
-        how: Exit,
-        around: &mut Surroundings<'_>,
-    ) {
-        self.listeners.retain(|_, l| l.life != life);
+    /// Closes the listeners and connections of a process that exited.
+    pub fn exit(&mut self, host: Host, incarnation: Incarnation, how: Exit, cx: &mut Context<'_>) {
+        self.listeners.retain(|_, l| l.incarnation != incarnation);
         if how == Exit::PowerOff {
-            self.dark.insert(host);
+            self.powered_off.insert(host);
         }
         let mine: Vec<(u64, End)> = self
             .ends
-            .range((life, ConnId(0))..=(life, ConnId(u64::MAX)))
+            .range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX)))
             .map(|(_, at)| *at)
             .collect();
         for (id, end) in mine {
             let closing = match how {
                 Exit::Orderly => Closing::Orderly,
-                Exit::Killed if around.rng.chance(0.5) => Closing::Abort,
+                Exit::Killed if cx.rng.chance(0.5) => Closing::Abort,
                 Exit::Killed => Closing::Lost,
                 Exit::PowerOff => Closing::Silent,
             };
-            self.close(id, end, closing, around);
+            self.close(id, end, closing, cx);
         }
     }
 
-    /// Drops one connection of `life` as a failing network does: both sides see a reset.
-    pub fn reset_all(&mut self, life: Incarnation, around: &mut Surroundings<'_>) {
+    /// Resets all connections of `incarnation`, as a network failure would. Both ends see the reset.
+    pub fn reset_all(&mut self, incarnation: Incarnation, cx: &mut Context<'_>) {
         let mine: Vec<u64> = self
             .ends
-            .range((life, ConnId(0))..=(life, ConnId(u64::MAX)))
+            .range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX)))
             .map(|(_, (id, _))| *id)
             .collect();
         for id in mine {
-            self.arrive(id, End::Opener, Segment::Reset, around);
+            self.arrive(id, End::Opener, Segment::Reset, cx);
         }
     }
 
-    /// A partition ended: held bytes go on after the next repetition.
-    pub fn healed(&mut self, around: &mut Surroundings<'_>) {
+    /// Schedules the retransmission of held segments after a partition has ended.
+    pub fn healed(&mut self, cx: &mut Context<'_>) {
         for (&id, stream) in &self.streams {
             for from in [End::Opener, End::Acceptor] {
                 if stream.has_held(from) {
-                    let jitter = around.rng.duration(Duration::ZERO, self.kernel.repeat);
-                    let at = around.now + self.kernel.repeat + jitter;
-                    around.out.push(Effect::Plan(at, Step::Retry { stream: id, from }));
+                    let jitter = cx.rng.duration(Duration::ZERO, self.kernel.repeat);
+                    let at = cx.now + self.kernel.repeat + jitter;
+                    cx.out.push(Effect::Plan(at, Step::Retry { stream: id, from }));
                 }
             }
         }
     }
 
-    fn close(&mut self, id: u64, end: End, how: Closing, around: &mut Surroundings<'_>) {
+    fn close(&mut self, id: u64, end: End, how: Closing, cx: &mut Context<'_>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        if let Some((life, conn)) = stream.close(id, end, how, &self.kernel, around) {
-            self.ends.remove(&(life, conn));
+        if let Some((incarnation, conn)) = stream.close(id, end, how, &self.kernel, cx) {
+            self.ends.remove(&(incarnation, conn));
         }
         self.remove_if_over(id);
     }
 
-    fn tell_closed(
+    fn notify_closed(
         &mut self,
-        told: Option<(Incarnation, ConnId)>,
+        to_notify: Option<(Incarnation, ConnId)>,
         reset: bool,
-        around: &mut Surroundings<'_>,
+        cx: &mut Context<'_>,
     ) {
-        if let Some((life, conn)) = told {
-            self.ends.remove(&(life, conn));
-            around.out.push(Effect::Tell(life, RawEvent::Closed { conn, reset }));
+        if let Some((incarnation, conn)) = to_notify {
+            self.ends.remove(&(incarnation, conn));
+            cx.out.push(Effect::Notify(incarnation, RawEvent::Closed { conn, reset }));
         }
     }
 
@@ -478,8 +479,8 @@ impl Streams {
     }
 }
 
-impl Surroundings<'_> {
-    /// How long a segment takes; what is lost is repeated and takes longer.
+impl Context<'_> {
+    /// Returns a segment's latency, including a retransmission delay if it is lost.
     fn flight(&mut self, from: Host, to: Host) -> Duration {
         if from == to {
             return Duration::from_micros(20);

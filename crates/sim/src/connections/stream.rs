@@ -1,6 +1,6 @@
-//! One connection: two ends, and what is under way in each direction.
+//! A single connection: its two ends, and the data in flight in each direction.
 
-use super::{Effect, Incarnation, Kernel, Step, Surroundings};
+use super::{Context, Effect, Incarnation, Kernel, Step};
 use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::Time;
@@ -9,12 +9,12 @@ use rgroups_core::stack::net::ConnId;
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
-/// Which end of a connection.
+/// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The one that connected.
+    /// The end that connected.
     Opener,
-    /// The one that accepted.
+    /// The end that accepted.
     Acceptor,
 }
 
@@ -27,61 +27,62 @@ impl End {
     }
 }
 
-/// What travels on a connection, in order.
+/// A unit of transmission. Segments arrive in order.
 #[derive(Clone, Debug)]
 pub enum Segment {
-    /// Bytes.
+    /// Stream data.
     Data(Bytes),
     /// The orderly end of the stream.
     Fin,
-    /// The connection is void.
+    /// A connection reset.
     Reset,
 }
 
-/// How an end is given up.
+/// How an end is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Closing {
-    /// After what is queued.
+    /// Sends the queued data, then a FIN.
     Orderly,
-    /// With a reset; what is queued is lost.
+    /// Discards the queued data and sends a reset.
     Abort,
-    /// With an orderly end, but what the process had queued is lost with it.
+    /// Discards the queued data and sends a FIN.
     Lost,
-    /// Without a word.
+    /// Discards the queued data and sends nothing.
     Silent,
 }
 
-/// A process at one end.
+/// The state and owning process of one end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Holder {
-    /// Nobody has accepted yet.
-    Nobody,
-    /// Asked, not answered.
+    /// Not accepted yet.
+    Unaccepted,
+    /// The connection attempt is in progress.
     Opening(Incarnation, ConnId),
-    /// Asked, not answered, and closed meanwhile: what is queued goes out once it stands.
+    /// Closed during the connection attempt. Queued data is sent once the connection is
+    /// established.
     ClosedOpening,
     /// Connected.
     Open(Incarnation, ConnId),
-    /// Closed by its process, or the process is gone.
+    /// Closed by its process, or the process has exited.
     Gone,
 }
 
-/// One end and the direction away from it.
+/// One end and its outgoing direction.
 #[derive(Debug)]
 pub(super) struct Side {
     host: Option<Host>,
     holder: Holder,
-    /// Written by the process, not yet taken by the kernel.
+    /// Data written by the process but not yet accepted by the kernel.
     pub(super) queued: VecDeque<Bytes>,
-    /// An orderly end follows what is queued.
+    /// Whether a FIN follows the queued data.
     fin_wanted: bool,
-    /// The end of the stream is under way; nothing follows.
+    /// Whether a FIN or reset has been sent. No segment follows it.
     ended: bool,
-    /// Bytes in the kernel, under way, or unread at the other side.
+    /// Bytes in the kernel, in flight, or unread at the other end.
     in_window: usize,
-    /// Nothing may arrive before this, or bytes would overtake each other.
+    /// Arrival time of the previous segment. Later segments must not arrive earlier.
     last_arrival: Time,
-    /// Could not arrive yet.
+    /// Segments that cannot reach the other end yet.
     held: VecDeque<Segment>,
     stuck_since: Option<Time>,
 }
@@ -101,14 +102,14 @@ impl Side {
         }
     }
 
-    /// Whether the connection does not stand yet for this end.
+    /// Returns whether this end is still connecting.
     fn is_opening(&self) -> bool {
         matches!(self.holder, Holder::Opening(..) | Holder::ClosedOpening)
     }
 
-    /// Whether no process holds this end.
+    /// Returns whether no process holds this end.
     fn is_unheld(&self) -> bool {
-        matches!(self.holder, Holder::Gone | Holder::Nobody)
+        matches!(self.holder, Holder::Gone | Holder::Unaccepted)
     }
 }
 
@@ -123,7 +124,7 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn opening(
-        (host, life): (Host, Incarnation),
+        (host, incarnation): (Host, Incarnation),
         conn: ConnId,
         port: Port,
         to: SocketAddr,
@@ -132,8 +133,8 @@ impl Stream {
         Self {
             port,
             to,
-            opener: Side::new(Some(host), Holder::Opening(life, conn)),
-            acceptor: Side::new(target, Holder::Nobody),
+            opener: Side::new(Some(host), Holder::Opening(incarnation, conn)),
+            acceptor: Side::new(target, Holder::Unaccepted),
         }
     }
 
@@ -155,44 +156,45 @@ impl Stream {
         self.at(end).host
     }
 
-    /// The host of `end`, where there is certainly one.
+    /// Returns the host of an end that is known to have one.
     pub(super) fn host_of(&self, end: End) -> Host {
-        // Only an acceptor at an address that no host has is without one, and it never writes.
+        // Only an acceptor at an unassigned address has no host, and it never writes.
         self.at(end).host.unwrap_or(Host(usize::MAX))
     }
 
-    /// The listener's kernel accepts; returns the opener's ephemeral address.
+    /// Accepts the connection in the listener's kernel. Returns the opener's ephemeral address.
     pub(super) fn accept(
         &mut self,
-        life: Incarnation,
+        incarnation: Incarnation,
         conn: ConnId,
-        answer_at: Time,
+        reply_at: Time,
     ) -> SocketAddr {
-        self.acceptor.holder = Holder::Open(life, conn);
-        self.acceptor.last_arrival = answer_at;
+        self.acceptor.holder = Holder::Open(incarnation, conn);
+        self.acceptor.last_arrival = reply_at;
         let Host(host) = self.host_of(End::Opener);
         crate::addresses::ephemeral(Host(host), conn)
     }
 
     pub(super) fn establish(&mut self) -> Option<(Incarnation, ConnId)> {
         match self.opener.holder {
-            Holder::Opening(life, conn) => {
-                self.opener.holder = Holder::Open(life, conn);
-                Some((life, conn))
+            Holder::Opening(incarnation, conn) => {
+                self.opener.holder = Holder::Open(incarnation, conn);
+                Some((incarnation, conn))
             }
             Holder::ClosedOpening => {
                 self.opener.holder = Holder::Gone;
                 None
             }
-            Holder::Nobody | Holder::Open(..) | Holder::Gone => None,
+            Holder::Unaccepted | Holder::Open(..) | Holder::Gone => None,
         }
     }
 
-    /// Opening failed; an acceptor that has already been told will see a reset on its first write.
+    /// Fails the connection attempt. An acceptor that was already notified sees a reset on its
+    /// first write.
     pub(super) fn fail(&mut self) -> Option<(Incarnation, ConnId)> {
         match std::mem::replace(&mut self.opener.holder, Holder::Gone) {
-            Holder::Opening(life, conn) => Some((life, conn)),
-            Holder::ClosedOpening | Holder::Nobody | Holder::Gone => None,
+            Holder::Opening(incarnation, conn) => Some((incarnation, conn)),
+            Holder::ClosedOpening | Holder::Unaccepted | Holder::Gone => None,
             open @ Holder::Open(..) => {
                 self.opener.holder = open;
                 None
@@ -200,20 +202,25 @@ impl Stream {
         }
     }
 
-    /// The process at `end`, if it still holds it.
+    /// Returns the process that holds `end`, if that end is open.
     pub(super) fn open_at(&self, end: End) -> Option<(Incarnation, ConnId)> {
         match self.at(end).holder {
-            Holder::Open(life, conn) => Some((life, conn)),
-            Holder::Nobody | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
+            Holder::Open(incarnation, conn) => Some((incarnation, conn)),
+            Holder::Unaccepted | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
         }
     }
 
-    /// Whether what `from` sends does not get through at the moment.
-    pub(super) fn is_blocked(&self, from: End, dark: &BTreeSet<Host>, net: &Network) -> bool {
+    /// Returns whether segments from `from` currently cannot reach the other end.
+    pub(super) fn is_blocked(
+        &self,
+        from: End,
+        powered_off: &BTreeSet<Host>,
+        net: &Network,
+    ) -> bool {
         let (Some(a), Some(b)) = (self.at(from).host, self.at(from.other()).host) else {
             return true;
         };
-        dark.contains(&b) || !net.reaches(a, b) || !net.reaches(b, a)
+        powered_off.contains(&b) || !net.reaches(a, b) || !net.reaches(b, a)
     }
 
     pub(super) fn has_held(&self, from: End) -> bool {
@@ -224,7 +231,7 @@ impl Stream {
         self.at(from).stuck_since
     }
 
-    /// Keeps a segment that cannot arrive; returns since when nothing does.
+    /// Holds a segment that cannot be delivered. Returns the time at which the stall began.
     pub(super) fn hold(&mut self, from: End, segment: Segment, now: Time) -> Time {
         let side = self.side(from);
         side.held.push_back(segment);
@@ -242,26 +249,20 @@ impl Stream {
         side.in_window = side.in_window.saturating_sub(bytes);
     }
 
-    /// Moves written bytes into the kernel as far as there is room.
-    pub(super) fn pump(
-        &mut self,
-        id: u64,
-        from: End,
-        kernel: &Kernel,
-        around: &mut Surroundings<'_>,
-    ) {
+    /// Moves queued data into the kernel, as far as the window allows.
+    pub(super) fn pump(&mut self, id: u64, from: End, kernel: &Kernel, cx: &mut Context<'_>) {
         if self.at(from).ended || self.at(from).is_opening() {
             return;
         }
         let mut moved = 0;
         while let Some(length) = self.at(from).queued.front().map(Bytes::len) {
-            let room = kernel.window.saturating_sub(self.at(from).in_window);
-            if room == 0 {
+            let capacity = kernel.window.saturating_sub(self.at(from).in_window);
+            if capacity == 0 {
                 break;
             }
-            let most = length.min(room);
-            let take = if kernel.chunking && most > 1 && around.rng.chance(0.3) {
-                around.rng.between(1, most as u64) as usize
+            let most = length.min(capacity);
+            let take = if kernel.chunking && most > 1 && cx.rng.chance(0.3) {
+                cx.rng.between(1, most as u64) as usize
             } else {
                 most
             };
@@ -274,91 +275,91 @@ impl Stream {
             side.in_window += take;
             moved += take;
             if take > 0 {
-                self.transmit(id, from, Segment::Data(piece), around);
+                self.transmit(id, from, Segment::Data(piece), cx);
             }
         }
         if moved > 0
-            && let Some((life, conn)) = self.open_at(from)
+            && let Some((incarnation, conn)) = self.open_at(from)
         {
-            around.out.push(Effect::Tell(life, RawEvent::Written { conn, bytes: moved }));
+            cx.out.push(Effect::Notify(incarnation, RawEvent::Written { conn, bytes: moved }));
         }
         if self.at(from).fin_wanted && self.at(from).queued.is_empty() {
             self.side(from).ended = true;
-            self.transmit(id, from, Segment::Fin, around);
+            self.transmit(id, from, Segment::Fin, cx);
         }
     }
 
-    fn transmit(&mut self, id: u64, from: End, segment: Segment, around: &mut Surroundings<'_>) {
+    fn transmit(&mut self, id: u64, from: End, segment: Segment, cx: &mut Context<'_>) {
         let (Some(a), Some(b)) = (self.at(from).host, self.at(from.other()).host) else { return };
         let length = match &segment {
             Segment::Data(bytes) => bytes.len(),
             Segment::Fin | Segment::Reset => 0,
         };
-        let sent = around.net.transmission_end(a, b, length, around.now);
-        let at = (sent + around.flight(a, b)).max(self.at(from).last_arrival);
+        let sent = cx.net.transmission_end(a, b, length, cx.now);
+        let at = (sent + cx.flight(a, b)).max(self.at(from).last_arrival);
         self.side(from).last_arrival = at;
-        around.out.push(Effect::Plan(at, Step::Arrive { stream: id, from, segment }));
+        cx.out.push(Effect::Plan(at, Step::Arrive { stream: id, from, segment }));
     }
 
-    /// Tells the other side of `from` that the connection is void.
-    pub(super) fn send_reset(&mut self, id: u64, from: End, around: &mut Surroundings<'_>) {
+    /// Sends a reset from `from` to the other end.
+    pub(super) fn send_reset(&mut self, id: u64, from: End, cx: &mut Context<'_>) {
         if !self.at(from).ended {
             self.side(from).ended = true;
-            self.transmit(id, from, Segment::Reset, around);
+            self.transmit(id, from, Segment::Reset, cx);
         }
     }
 
-    /// `end` is given up by its process or kernel. Returns who held it.
+    /// Closes `end` on behalf of its process or kernel. Returns the process that held it.
     pub(super) fn close(
         &mut self,
         id: u64,
         end: End,
         how: Closing,
         kernel: &Kernel,
-        around: &mut Surroundings<'_>,
+        cx: &mut Context<'_>,
     ) -> Option<(Incarnation, ConnId)> {
         let held_by = match self.at(end).holder {
-            Holder::Open(life, conn) => (life, conn),
-            Holder::Opening(life, conn) if how == Closing::Orderly => {
+            Holder::Open(incarnation, conn) => (incarnation, conn),
+            Holder::Opening(incarnation, conn) if how == Closing::Orderly => {
                 self.side(end).holder = Holder::ClosedOpening;
                 self.side(end).fin_wanted = true;
-                return Some((life, conn));
+                return Some((incarnation, conn));
             }
-            Holder::Opening(life, conn) => {
+            Holder::Opening(incarnation, conn) => {
                 self.side(end).holder = Holder::Gone;
                 self.side(end).queued.clear();
                 if self.open_at(end.other()).is_some() {
-                    self.send_reset(id, end, around);
+                    self.send_reset(id, end, cx);
                 }
-                return Some((life, conn));
+                return Some((incarnation, conn));
             }
-            Holder::Nobody | Holder::ClosedOpening | Holder::Gone => return None,
+            Holder::Unaccepted | Holder::ClosedOpening | Holder::Gone => return None,
         };
         self.side(end).holder = Holder::Gone;
         match how {
             Closing::Orderly => {
                 self.side(end).fin_wanted = true;
-                self.pump(id, end, kernel, around);
+                self.pump(id, end, kernel, cx);
             }
             Closing::Lost => {
                 self.side(end).queued.clear();
                 self.side(end).fin_wanted = true;
-                self.pump(id, end, kernel, around);
+                self.pump(id, end, kernel, cx);
             }
             Closing::Abort => {
                 self.side(end).queued.clear();
-                self.send_reset(id, end, around);
+                self.send_reset(id, end, cx);
             }
             Closing::Silent => self.side(end).queued.clear(),
         }
         Some(held_by)
     }
 
-    /// `end` is void from now on. Returns who must be told.
+    /// Tears down `end`. Returns the process to notify.
     pub(super) fn shut(&mut self, end: End) -> Option<(Incarnation, ConnId)> {
-        let told = match self.at(end).holder {
-            Holder::Open(life, conn) => Some((life, conn)),
-            Holder::Nobody | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
+        let to_notify = match self.at(end).holder {
+            Holder::Open(incarnation, conn) => Some((incarnation, conn)),
+            Holder::Unaccepted | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
         };
         let side = self.side(end);
         side.holder = Holder::Gone;
@@ -366,10 +367,11 @@ impl Stream {
         side.held.clear();
         side.stuck_since = None;
         side.fin_wanted = false;
-        told
+        to_notify
     }
 
-    /// Whether no process holds either end: nobody could notice anything any more.
+    /// Returns whether no process holds either end, so that the connection can no longer be
+    /// observed.
     pub(super) fn is_over(&self) -> bool {
         self.opener.is_unheld() && self.acceptor.is_unheld()
     }

@@ -1,17 +1,17 @@
-//! Which changes of the membership came one after the other, and which at once.
+//! Counts pairs of membership changes that occurred in sequence or concurrently.
 
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time, Trace};
 use std::collections::BTreeMap;
 
-/// Something that changes who is a member, or who leads.
+/// An event that affects the membership or the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Change {
     /// A process starts and joins.
     Join,
     /// A member begins to leave.
     Leave,
-    /// A process dies.
+    /// A process crashes.
     Crash,
     /// A member is suspected, after verification.
     Suspect,
@@ -19,14 +19,14 @@ pub enum Change {
     Unsuspect,
     /// A merge begins.
     MergeStart,
-    /// Its view is installed.
+    /// A merge view is installed.
     MergeView,
-    /// A member's view has another coordinator than the one before.
+    /// A member installs a view with a different coordinator than its previous view.
     Coordinator,
 }
 
 impl Change {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Change; 8] = [
         Change::Join,
         Change::Leave,
@@ -38,7 +38,7 @@ impl Change {
         Change::Coordinator,
     ];
 
-    /// Its name in tables.
+    /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -54,17 +54,17 @@ impl Change {
     }
 }
 
-/// How close two changes were.
+/// The distance in time between two changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Order {
-    /// The second one came within ten seconds, but not at once.
+    /// The second change followed after more than 20 ms, and within 10 s.
     Then,
-    /// It came before the first one can have been heard of everywhere: within 20 ms.
+    /// The second change followed within 20 ms, before all members can have learned of the first.
     AtOnce,
 }
 
 impl Order {
-    /// Its name in tables.
+    /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -77,7 +77,7 @@ impl Order {
 const AT_ONCE: Duration = Duration::from_millis(20);
 const AFTER: Duration = Duration::from_secs(10);
 
-/// Counts pairs of changes: each change with the next one of every kind.
+/// Counts pairs of changes. Each change is paired with the next change of every kind.
 pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), u64>) {
     let changes = changes(h);
     for (i, (at, first)) in changes.iter().enumerate() {
@@ -88,7 +88,7 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), 
             if !std::mem::replace(cell, true) {
                 *counts.entry((*first, *second, order)).or_default() += 1;
                 if order == Order::AtOnce && first != second {
-                    // What comes at once has no order.
+                    // Concurrent changes are unordered, so count both orders.
                     *counts.entry((*second, *first, order)).or_default() += 1;
                 }
             }
@@ -100,15 +100,15 @@ fn changes(h: &History) -> Vec<(Time, Change)> {
     let mut led_by = BTreeMap::new();
     let mut changes = Vec::new();
     for f in &h.facts {
-        let change = match &f.what {
+        let change = match &f.event {
             EventKind::Started => Change::Join,
-            EventKind::LeaveAsked => Change::Leave,
+            EventKind::LeaveRequested => Change::Leave,
             EventKind::Died { .. } => Change::Crash,
             EventKind::Trace(Trace::Suspected { .. }) => Change::Suspect,
             EventKind::Trace(Trace::Unsuspected { .. }) => Change::Unsuspect,
             EventKind::Trace(Trace::Merge { step: "started" }) => Change::MergeStart,
             EventKind::View(v) => {
-                let before = led_by.insert(f.life, v.coordinator());
+                let before = led_by.insert(f.incarnation, v.coordinator());
                 if before.is_some_and(|b| b != v.coordinator()) {
                     changes.push((f.at, Change::Coordinator));
                 }
@@ -127,13 +127,13 @@ fn changes(h: &History) -> Vec<(Time, Change)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::made::{A, B, C, push_at, trio};
+    use crate::oracle::fixtures::{A, B, C, push_at, trio};
 
     fn counted(events: &[(u64, EventKind)]) -> BTreeMap<(Change, Change, Order), u64> {
         let mut h = trio();
         h.facts.clear();
-        for ((at, what), life) in events.iter().cloned().zip([A, B, C]) {
-            push_at(&mut h, Time(at * 1_000_000), Some(life), what);
+        for ((at, event), incarnation) in events.iter().cloned().zip([A, B, C]) {
+            push_at(&mut h, Time(at * 1_000_000), Some(incarnation), event);
         }
         let mut counts = BTreeMap::new();
         count(&h, &mut counts);
@@ -141,15 +141,16 @@ mod tests {
     }
 
     #[test]
-    fn two_changes_within_seconds_have_an_order() {
+    fn sequential_changes_are_ordered() {
         let crash = EventKind::Died { power_off: false };
-        let c = counted(&[(0, EventKind::Started), (500, crash), (60_000, EventKind::LeaveAsked)]);
+        let c =
+            counted(&[(0, EventKind::Started), (500, crash), (60_000, EventKind::LeaveRequested)]);
         assert_eq!(c, [((Change::Join, Change::Crash, Order::Then), 1)].into());
     }
 
     #[test]
-    fn two_changes_at_once_have_none() {
-        let c = counted(&[(0, EventKind::Started), (5, EventKind::LeaveAsked)]);
+    fn concurrent_changes_count_in_both_orders() {
+        let c = counted(&[(0, EventKind::Started), (5, EventKind::LeaveRequested)]);
         let both = [(Change::Join, Change::Leave), (Change::Leave, Change::Join)];
         assert_eq!(c, both.map(|(a, b)| ((a, b, Order::AtOnce), 1)).into());
     }

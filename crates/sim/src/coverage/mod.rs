@@ -1,6 +1,8 @@
-//! What a run went through, as counts: which kinds of message the network did what to, how waits
-//! ended, and which changes of the membership followed each other. A swarm adds the counts of its
-//! seeds up; a cell that stays empty was tested by none of them (invariant O3).
+//! Coverage counters: the fate of each message kind, how waits ended, and which membership changes
+//! followed each other.
+//!
+//! A swarm sums the counters of its seeds. An empty cell is a case that no seed tested (invariant
+//! O3).
 
 mod events;
 mod waits;
@@ -14,38 +16,38 @@ use bytes::Bytes;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
 
-/// What happened to a message on its way.
+/// The fate of a message in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fate {
-    /// The network lost it.
+    /// The network lost the message.
     Dropped,
-    /// A partition, or a cut in this direction, kept it back.
+    /// A partition or a one-way cut blocked the message.
     Cut,
-    /// The network made two of it.
+    /// The network duplicated the message.
     Duplicated,
-    /// One that left the same way later came before it.
+    /// The message was reordered with another one on the same link.
     Overtaken,
-    /// Its receiver installed another view meanwhile.
+    /// The receiver installed another view while the message was in flight.
     Late,
-    /// Its sender was not in its receiver's view when it came.
-    OfStranger,
-    /// Its sender had left or was dead when it came.
-    OfGone,
+    /// On arrival, the sender was not in the receiver's view.
+    FromNonMember,
+    /// On arrival, the sender had left or crashed.
+    FromDeparted,
 }
 
 impl Fate {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Fate; 7] = [
         Fate::Dropped,
         Fate::Cut,
         Fate::Duplicated,
         Fate::Overtaken,
         Fate::Late,
-        Fate::OfStranger,
-        Fate::OfGone,
+        Fate::FromNonMember,
+        Fate::FromDeparted,
     ];
 
-    /// Its name in tables.
+    /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -54,14 +56,14 @@ impl Fate {
             Fate::Duplicated => "duplicated",
             Fate::Overtaken => "overtaken",
             Fate::Late => "late",
-            Fate::OfStranger => "of-stranger",
-            Fate::OfGone => "of-gone",
+            Fate::FromNonMember => "of-stranger",
+            Fate::FromDeparted => "of-gone",
         }
     }
 }
 
-/// Kinds of message that every swarm should have seen everything happen to, as a census names them.
-/// Others have rows of their own once something has happened to them.
+/// Census labels of the message kinds for which every swarm should cover every fate. Other kinds
+/// get a row once a fate is recorded for them.
 const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_DIGEST_RSP, \
     GMS INSTALL_MERGE_VIEW, GMS JOIN_REQ, GMS JOIN_RSP, GMS LEAVE_REQ, GMS LEAVE_RSP, \
     GMS MERGE_REQ, GMS MERGE_RSP, GMS CANCEL_MERGE, GMS VIEW, GMS VIEW_ACK, MERGE3 INFO, \
@@ -70,7 +72,7 @@ const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_
     UFC CREDIT_REQUEST, UFC REPLENISH, UNICAST3 ACK, UNICAST3 DATA, UNICAST3 SEND_FIRST_SEQNO, \
     UNICAST3 XMIT_REQ, VERIFY_SUSPECT2 ARE_YOU_DEAD, VERIFY_SUSPECT2 I_AM_NOT_DEAD";
 
-/// Counts of everything that a run, or many, went through.
+/// The coverage counters of one or more runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     messages: BTreeMap<String, BTreeMap<Fate, u64>>,
@@ -78,11 +80,11 @@ pub struct Coverage {
     changes: BTreeMap<(Change, Change, Order), u64>,
 }
 
-/// A row of a table: its name and how often each column was hit.
+/// A table row: its name and the count of each column.
 pub type Row = (String, Vec<u64>);
 
 impl Coverage {
-    /// This happened to all messages of a packet.
+    /// Records `fate` for all messages of a packet.
     pub(crate) fn packet(&mut self, fate: Fate, packet: &Bytes) {
         let Ok(frame) = Frame::decode(packet.clone()) else { return };
         for m in frame.messages() {
@@ -90,13 +92,13 @@ impl Coverage {
         }
     }
 
-    /// Adds what a history shows.
+    /// Counts the waits and membership changes of a history.
     pub(crate) fn history(&mut self, h: &History) {
         waits::count(h, &mut self.waits);
         events::count(h, &mut self.changes);
     }
 
-    /// Adds what another run went through.
+    /// Adds the counters of another run.
     pub fn add(&mut self, other: Coverage) {
         for (kind, fates) in other.messages {
             let mine = self.messages.entry(kind).or_default();
@@ -110,7 +112,7 @@ impl Coverage {
         }
     }
 
-    /// What the network did to each kind of message: a column for each of [`Fate::ALL`].
+    /// Returns one row per message kind, with a column for each of [`Fate::ALL`].
     #[must_use]
     pub fn messages(&self) -> Vec<Row> {
         let listed = KINDS.split(',').map(|k| k.trim().to_owned());
@@ -125,15 +127,15 @@ impl Coverage {
         kinds.into_iter().map(|k| (k.clone(), counts(&k))).collect()
     }
 
-    /// How often each wait ended in each way.
+    /// Returns the count of each wait outcome.
     #[must_use]
     pub fn waits(&self) -> Vec<(&'static str, u64)> {
         let count = |w: &Wait| self.waits.get(w).copied().unwrap_or(0);
         Wait::ALL.iter().map(|w| (w.name(), count(w))).collect()
     }
 
-    /// How often one change of the membership was followed by another within `order`: a row and a
-    /// column for each of [`Change::ALL`].
+    /// Returns how often one membership change followed another at the distance `order`, with a row
+    /// and a column for each of [`Change::ALL`].
     #[must_use]
     pub fn changes(&self, order: Order) -> Vec<Row> {
         let count = |a, b| self.changes.get(&(a, b, order)).copied().unwrap_or(0);
@@ -141,7 +143,7 @@ impl Coverage {
         Change::ALL.iter().map(|a| (a.name().to_owned(), row(a))).collect()
     }
 
-    /// The cells that nothing has hit, in words.
+    /// Returns a description of each empty cell.
     #[must_use]
     pub fn missing(&self) -> Vec<String> {
         let mut missing = Vec::new();
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_to_a_packet_is_in_its_cell_and_missing_elsewhere() {
+    fn fate_is_counted_in_its_cell_only() {
         let mut c = Coverage::default();
         c.packet(Fate::Late, &packet());
         c.packet(Fate::Late, &packet());

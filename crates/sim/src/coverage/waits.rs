@@ -1,4 +1,4 @@
-//! How waits end: every one has several ends, and each should be seen.
+//! Counts the outcomes of waits in the stack. A swarm should cover every outcome.
 
 use crate::cluster::StateEnded;
 use crate::history::{EventKind, History, MessageId};
@@ -6,59 +6,59 @@ use rgroups_core::stack::app::{StateEnd, SyncEnd};
 use rgroups_core::{OpResult, SendRefusal};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A wait and its end.
+/// A kind of wait and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Wait {
-    /// A send waited for credit and got it.
-    CreditCame,
-    /// It did not get it in time.
+    /// A send waited for credit and received it.
+    CreditReceived,
+    /// A send timed out waiting for credit.
     CreditDeadline,
-    /// The receiver left meanwhile.
+    /// The receiver left while a send waited for credit.
     CreditReceiverLeft,
-    /// The member left meanwhile.
+    /// The sender left while a send waited for credit.
     CreditClosed,
-    /// A send was acknowledged by all.
+    /// All receivers acknowledged a synchronous send.
     SyncComplete,
-    /// Its time was over.
+    /// A synchronous send timed out or was abandoned.
     SyncTimedOut,
-    /// One of its receivers left, and it was complete then.
+    /// A synchronous send completed after one of its receivers left.
     SyncReceiverLeft,
-    /// The member left meanwhile.
+    /// The sender left during a synchronous send.
     SyncClosed,
-    /// A process joined.
+    /// A join succeeded.
     JoinView,
-    /// It did not.
+    /// A join failed.
     JoinFailed,
-    /// A leaving member was let go.
+    /// A leave was confirmed.
     LeaveConfirmed,
-    /// It went without.
+    /// A member left without confirmation.
     LeaveTimedOut,
-    /// A state was given.
-    StateGiven,
-    /// Nobody has one.
-    StateNobody,
-    /// All who were asked did not give it.
+    /// A state transfer succeeded.
+    StateReceived,
+    /// No other member existed to provide a state.
+    StateNoneAvailable,
+    /// None of the queried members provided a state.
     StateNoProvider,
-    /// Its time was over.
+    /// A state transfer timed out.
     StateTimedOut,
     /// Tails were repaired before a view.
     TailRepaired,
-    /// They could not be.
+    /// Tail repair could not be completed.
     FlushIncomplete,
-    /// A merge ended with its view.
+    /// A merge installed its view.
     MergeInstalled,
-    /// It was given up.
+    /// A merge was cancelled.
     MergeCancelled,
     /// A suspicion was confirmed.
     SuspicionVerified,
-    /// It was withdrawn.
+    /// A suspicion was withdrawn.
     SuspicionWithdrawn,
 }
 
 impl Wait {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Wait; 22] = [
-        Wait::CreditCame,
+        Wait::CreditReceived,
         Wait::CreditDeadline,
         Wait::CreditReceiverLeft,
         Wait::CreditClosed,
@@ -70,8 +70,8 @@ impl Wait {
         Wait::JoinFailed,
         Wait::LeaveConfirmed,
         Wait::LeaveTimedOut,
-        Wait::StateGiven,
-        Wait::StateNobody,
+        Wait::StateReceived,
+        Wait::StateNoneAvailable,
         Wait::StateNoProvider,
         Wait::StateTimedOut,
         Wait::TailRepaired,
@@ -82,11 +82,11 @@ impl Wait {
         Wait::SuspicionWithdrawn,
     ];
 
-    /// Its name in tables.
+    /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Wait::CreditCame => "credit: came",
+            Wait::CreditReceived => "credit: came",
             Wait::CreditDeadline => "credit: deadline",
             Wait::CreditReceiverLeft => "credit: receiver left",
             Wait::CreditClosed => "credit: closed",
@@ -98,8 +98,8 @@ impl Wait {
             Wait::JoinFailed => "join: failed",
             Wait::LeaveConfirmed => "leave: confirmed",
             Wait::LeaveTimedOut => "leave: timed out",
-            Wait::StateGiven => "state: given",
-            Wait::StateNobody => "state: nobody has one",
+            Wait::StateReceived => "state: given",
+            Wait::StateNoneAvailable => "state: nobody has one",
             Wait::StateNoProvider => "state: no provider",
             Wait::StateTimedOut => "state: timed out",
             Wait::TailRepaired => "tail repair: done",
@@ -112,18 +112,18 @@ impl Wait {
     }
 }
 
-/// Counts the ends of waits in a run.
+/// Counts the wait outcomes of a run.
 pub(super) fn count(h: &History, counts: &mut BTreeMap<Wait, u64>) {
     let mut blocked: BTreeSet<MessageId> = BTreeSet::new();
     let mut joined = BTreeSet::new();
     for f in &h.facts {
-        let wait = match &f.what {
+        let wait = match &f.event {
             EventKind::Blocked(Some(m), _) => {
                 blocked.insert(*m);
                 None
             }
             EventKind::Resolved(m, how) => end_of_send(how, blocked.contains(m)),
-            EventKind::View(_) => joined.insert(f.life).then_some(Wait::JoinView),
+            EventKind::View(_) => joined.insert(f.incarnation).then_some(Wait::JoinView),
             EventKind::ConnectFailed(_) => Some(Wait::JoinFailed),
             EventKind::Left { confirmed: true } => Some(Wait::LeaveConfirmed),
             EventKind::Left { confirmed: false } => Some(Wait::LeaveTimedOut),
@@ -146,7 +146,7 @@ fn end_of_send(how: &OpResult, waited: bool) -> Option<Wait> {
             SyncEnd::Closed => Wait::SyncClosed,
         }),
         _ if !waited => None,
-        OpResult::Sent => Some(Wait::CreditCame),
+        OpResult::Sent => Some(Wait::CreditReceived),
         OpResult::Refused(SendRefusal::NotSent { .. }) => Some(Wait::CreditDeadline),
         OpResult::Refused(SendRefusal::NotMember(_)) => Some(Wait::CreditReceiverLeft),
         OpResult::Refused(SendRefusal::Closed) => Some(Wait::CreditClosed),
@@ -156,8 +156,8 @@ fn end_of_send(how: &OpResult, waited: bool) -> Option<Wait> {
 
 fn end_of_state(end: &StateEnded) -> Option<Wait> {
     match end {
-        StateEnded::Given(..) => Some(Wait::StateGiven),
-        StateEnded::Nobody => Some(Wait::StateNobody),
+        StateEnded::Received(..) => Some(Wait::StateReceived),
+        StateEnded::NoOtherMember => Some(Wait::StateNoneAvailable),
         StateEnded::Failed(f) => match f.end {
             StateEnd::NoProvider => Some(Wait::StateNoProvider),
             StateEnd::TimedOut { .. } => Some(Wait::StateTimedOut),

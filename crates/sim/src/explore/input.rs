@@ -1,4 +1,4 @@
-//! What a node is given, and what the world learns of what it makes of it.
+//! The inputs of an explored node, and the outputs that the explorer observes.
 
 use crate::headers::kind_of;
 use crate::history::{EventKind, MessageId};
@@ -13,26 +13,26 @@ use rgroups_core::{
     Trace, Uuid,
 };
 
-/// What a node is given.
+/// An input to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Input {
-    /// Its application joins.
+    /// The application connects.
     Connect,
-    /// Its application sends to all.
+    /// The application sends a multicast.
     Send { id: MessageId, oob: bool },
-    /// A packet of another node.
+    /// A packet from another node.
     Packet { from: u8, to: u8, discovery: bool, bytes: Bytes },
-    /// Failure detection is sure that this one is gone.
+    /// Failure detection reports a verified suspicion of this member.
     Suspect(Uuid),
-    /// Its timers fire.
+    /// The node's timers fire.
     Tick,
-    /// From now on it is deliberately wrong.
+    /// Enables a deliberate protocol bug.
     #[cfg(feature = "mutants")]
     Mutant(rgroups_core::stack::mutants::Mutant),
 }
 
 impl Input {
-    /// What a packet carries.
+    /// Returns the message kinds in a packet.
     pub(super) fn kinds(&self) -> String {
         let Input::Packet { discovery: false, bytes, .. } = self else { return String::new() };
         let Ok(frame) = Frame::decode(bytes.clone()) else { return String::new() };
@@ -41,7 +41,7 @@ impl Input {
     }
 }
 
-/// Gives a node something: what the oracles want to know of what it does, and what it sends.
+/// Applies an input to a node. Returns the facts for the oracles and the datagrams sent.
 pub(super) fn feed(
     node: &mut Node,
     input: &Input,
@@ -68,9 +68,9 @@ pub(super) fn feed(
             let from = addresses::transport(Host(from.into()));
             node.receive(now, RawEvent::Datagram { from, bytes });
         }
-        Input::Suspect(who) => {
-            let (by, why) = (node.stack().local(), Evidence::NobodyListens);
-            let suspicion = Suspicion { member: who, by, why };
+        Input::Suspect(suspect) => {
+            let (by, why) = (node.stack().local(), Evidence::NotListening);
+            let suspicion = Suspicion { member: suspect, by, why };
             node.stack_mut().inject_event(
                 now,
                 0,
@@ -91,32 +91,32 @@ pub(super) fn feed(
         }
     }
     while let Some(event) = node.poll_app() {
-        facts.extend(told(event));
+        facts.extend(facts_of_event(event));
     }
     while let Some(op) = node.poll_raw() {
         if let RawOp::Datagram { to, bytes, .. } = op {
-            // A copy: the packet is a part of a larger buffer, which is not to be kept.
+            // Copy the packet, so that the larger buffer that it is a slice of can be freed.
             sent.push((to, Bytes::copy_from_slice(&bytes)));
         }
     }
     (facts, sent)
 }
 
-fn told(event: AppEvent) -> Vec<EventKind> {
+fn facts_of_event(event: AppEvent) -> Vec<EventKind> {
     match event {
         AppEvent::View(v) => vec![EventKind::View(v)],
-        AppEvent::Deliver(MessageBatch::Run(row)) => {
-            told(AppEvent::Deliver(MessageBatch::List(MessageBatch::Run(row).into_list())))
-        }
+        AppEvent::Deliver(MessageBatch::Run(run)) => facts_of_event(AppEvent::Deliver(
+            MessageBatch::List(MessageBatch::Run(run).into_list()),
+        )),
         AppEvent::Deliver(MessageBatch::List(d)) => {
             let (from, multicast) = (d.from, d.multicast);
             let contents =
                 d.messages.iter().map(|m| m.body.as_bytes().cloned().unwrap_or_default());
-            let what = |content: Bytes| match payload::read(&content) {
+            let classify = |content: Bytes| match payload::read(&content) {
                 Some(message) => EventKind::Delivered { message, from, multicast },
                 None => EventKind::Garbled { from, why: "the content is wrong" },
             };
-            contents.map(what).collect()
+            contents.map(classify).collect()
         }
         AppEvent::Resolved { op, result } => {
             vec![EventKind::Resolved(MessageId(op.0 as u32), result)]

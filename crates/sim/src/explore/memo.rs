@@ -1,5 +1,7 @@
-//! Real nodes, of which nothing is run twice: what a node makes of an input is looked up if the node
-//! has been in the same state at the same time before, whatever led to it.
+//! Memoized execution of real nodes.
+//!
+//! A node's response to an input is computed once per state and time, regardless of the path that
+//! led to that state.
 
 use super::input::{Input, feed};
 use crate::addresses;
@@ -16,52 +18,52 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Names an input.
+/// Identifies an interned input.
 pub(super) type InputId = u32;
-/// Names a state of a node.
+/// Identifies a node state.
 pub(super) type StateId = u32;
 
-/// A state of a node: all that it was given until then comes to the same.
+/// A node state. All input sequences that lead to it are equivalent.
 #[derive(Debug)]
 struct State {
     site: usize,
-    /// One way to come to it: from where, with what, when.
-    came: Option<(StateId, InputId, Time)>,
+    /// One transition into this state: the previous state, the input and the time.
+    origin: Option<(StateId, InputId, Time)>,
     deadline: Option<Time>,
     view: Option<Arc<View>>,
-    /// What the oracles have seen of it, in order.
+    /// Hash of the sequence of facts that the oracles have observed.
     seen: u64,
 }
 
-/// What a node made of an input.
+/// A node's response to an input.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) to: StateId,
-    /// What the oracles want to know of it.
+    /// The facts for the oracles.
     pub(super) facts: Vec<EventKind>,
-    /// The packets that it sent, once for each node that they go to.
+    /// The packets sent, one per receiver.
     pub(super) packets: Vec<InputId>,
 }
 
-/// All nodes, and what is known of them.
+/// The explored states and steps of all nodes.
 #[derive(Debug)]
 pub(super) struct Memo {
     plan: StackPlan,
     nodes: Vec<NodeEnv>,
     states: Vec<State>,
-    /// States by what nodes write of themselves, and by what was seen of them.
+    /// States keyed by the hash of the node's serialized state and the hash of its observed facts.
     known: HashMap<(u64, u64), StateId>,
     inputs: Vec<Input>,
     ids: HashMap<Input, InputId>,
     steps: HashMap<(StateId, InputId, Time), Rc<Step>>,
-    /// Nodes that are in a state now; the newest are kept.
+    /// Cache of node instances by their current state. The newest states are kept.
     live: BTreeMap<StateId, Node>,
-    /// Steps that came to a known state in another way than before.
+    /// Transitions that reached a known state by a different path.
     joins: Vec<(StateId, StateId, InputId, Time)>,
 }
 
-/// Nodes that are kept alive.
-const MOST_LIVE: usize = 256;
+/// Maximum number of cached node instances.
+const MAX_LIVE: usize = 256;
 
 impl Memo {
     pub(super) fn new(plan: StackPlan) -> Self {
@@ -78,15 +80,15 @@ impl Memo {
         }
     }
 
-    /// A further node, and the state that it begins in.
+    /// Adds a node and returns its initial state.
     pub(super) fn add(&mut self, env: NodeEnv) -> StateId {
         let site = self.nodes.len();
         self.nodes.push(env);
-        let node = self.built(site);
+        let node = self.build(site);
         self.state_of(site, node, None, 0)
     }
 
-    /// The number of an input.
+    /// Interns an input and returns its id.
     pub(super) fn id(&mut self, input: Input) -> InputId {
         if let Some(id) = self.ids.get(&input) {
             return *id;
@@ -101,48 +103,48 @@ impl Memo {
         &self.inputs[id as usize]
     }
 
-    /// What the node does when it is given this.
+    /// Returns the response of a node in `state` to `input` at time `now`.
     pub(super) fn step(&mut self, state: StateId, input: InputId, now: Time) -> Rc<Step> {
         if let Some(step) = self.steps.get(&(state, input, now)) {
             return Rc::clone(step);
         }
-        let node = self.live.remove(&state).unwrap_or_else(|| self.revived(state));
-        let step = Rc::new(self.ran(node, state, input, now));
+        let node = self.live.remove(&state).unwrap_or_else(|| self.replay(state));
+        let step = Rc::new(self.execute(node, state, input, now));
         self.steps.insert((state, input, now), Rc::clone(&step));
         step
     }
 
-    /// When its timers fire next.
+    /// Returns the next timer deadline of a state.
     pub(super) fn deadline(&self, state: StateId) -> Option<Time> {
         self.states[state as usize].deadline
     }
 
-    /// The view that it has installed.
+    /// Returns the view installed in a state.
     pub(super) fn view(&self, state: StateId) -> Option<&Arc<View>> {
         self.states[state as usize].view.as_ref()
     }
 
-    /// What the oracles have seen of it.
+    /// Returns the hash of the facts observed up to a state.
     pub(super) fn seen(&self, state: StateId) -> u64 {
         self.states[state as usize].seen
     }
 
-    /// The identity of a node.
+    /// Returns the UUID of a node.
     pub(super) fn identity(&self, site: usize) -> Uuid {
         self.nodes[site].local
     }
 
-    /// The name of a node.
+    /// Returns the name of a node.
     pub(super) fn name(&self, site: usize) -> &str {
         &self.nodes[site].name
     }
 
-    /// How many states of nodes were met, and how many steps of nodes were run.
-    pub(super) fn met(&self) -> (u64, u64) {
+    /// Returns the number of distinct node states and the number of node steps executed.
+    pub(super) fn counts(&self) -> (u64, u64) {
         (self.states.len() as u64, self.steps.len() as u64)
     }
 
-    fn ran(&mut self, mut node: Node, from: StateId, input: InputId, now: Time) -> Step {
+    fn execute(&mut self, mut node: Node, from: StateId, input: InputId, now: Time) -> Step {
         let (facts, sent) = feed(&mut node, &self.inputs[input as usize], now);
         let State { site, seen, .. } = self.states[from as usize];
         let seen = facts.iter().fold(seen, |seen, fact| seen_after(seen, fact, now));
@@ -152,13 +154,13 @@ impl Memo {
         Step { to, facts, packets }
     }
 
-    /// The packets that something sent becomes.
+    /// Expands a sent datagram into one packet per receiver.
     fn packets(&mut self, from: usize, cast: Cast, bytes: &Bytes) -> Vec<InputId> {
-        let meant = |to: &usize| match cast {
+        let is_receiver = |to: &usize| match cast {
             Cast::Group | Cast::Discovery => *to != from,
             Cast::To(address) => address == addresses::transport(Host(*to)),
         };
-        let receivers: Vec<usize> = (0..self.nodes.len()).filter(meant).collect();
+        let receivers: Vec<usize> = (0..self.nodes.len()).filter(is_receiver).collect();
         let discovery = matches!(cast, Cast::Discovery);
         let packet = |to| {
             let (from, to, bytes) = (from as u8, to as u8, bytes.clone());
@@ -167,71 +169,79 @@ impl Memo {
         receivers.into_iter().map(packet).collect()
     }
 
-    /// The state that this node is in.
+    /// Returns the id of the node's current state, and caches the node.
     fn state_of(
         &mut self,
         site: usize,
         node: Node,
-        came: Option<(StateId, InputId, Time)>,
+        origin: Option<(StateId, InputId, Time)>,
         seen: u64,
     ) -> StateId {
-        let key = (written(&node), seen);
+        let key = (state_hash(&node), seen);
         let id = match self.known.get(&key) {
             Some(id) => {
-                self.joins.extend(came.map(|(from, input, now)| (*id, from, input, now)));
+                self.joins.extend(origin.map(|(from, input, now)| (*id, from, input, now)));
                 *id
             }
             None => {
                 let id = self.states.len() as StateId;
                 let view = node.stack().group().view.clone();
-                self.states.push(State { site, came, deadline: node.poll_deadline(), view, seen });
+                self.states.push(State {
+                    site,
+                    origin,
+                    deadline: node.poll_deadline(),
+                    view,
+                    seen,
+                });
                 self.known.insert(key, id);
                 id
             }
         };
         self.live.insert(id, node);
-        if self.live.len() > MOST_LIVE {
+        if self.live.len() > MAX_LIVE {
             self.live.pop_first();
         }
         id
     }
 
-    fn built(&self, site: usize) -> Node {
+    fn build(&self, site: usize) -> Node {
         match Node::new(&self.plan, self.nodes[site].clone()) {
             Ok(node) => node,
-            Err(problems) => panic!("the plan cannot be built: {problems:?}"),
+            Err(problems) => panic!("failed to build the stack: {problems:?}"),
         }
     }
 
-    /// A node that is given all again that led to the state.
-    fn revived(&self, state: StateId) -> Node {
-        let mut given = Vec::new();
+    /// Rebuilds a node by replaying the inputs that led to `state`.
+    fn replay(&self, state: StateId) -> Node {
+        let mut path = Vec::new();
         let mut at = &self.states[state as usize];
-        while let Some((from, input, now)) = at.came {
-            given.push((input, now));
+        while let Some((from, input, now)) = at.origin {
+            path.push((input, now));
             at = &self.states[from as usize];
         }
-        let mut node = self.built(at.site);
-        for (input, now) in given.into_iter().rev() {
+        let mut node = self.build(at.site);
+        for (input, now) in path.into_iter().rev() {
             feed(&mut node, &self.inputs[input as usize], now);
         }
         node
     }
 
-    /// Checks what this memory rests on: a node that came to a known state in another way does the
-    /// same from then on. Takes each of these along one way on for each of its next steps, and panics
-    /// where one differs; how many steps were compared.
+    /// Checks the assumption behind memoization: a node that reaches a known state by a different
+    /// path behaves identically afterwards.
+    ///
+    /// Replays each such path, and follows one continuation for each of the state's next steps.
+    /// Panics on a difference. Returns the number of steps compared.
     #[cfg(test)]
     pub(super) fn compare(&mut self) -> usize {
-        let mut ways: BTreeMap<StateId, Vec<(InputId, Time, Rc<Step>)>> = BTreeMap::new();
+        let mut transitions: BTreeMap<StateId, Vec<(InputId, Time, Rc<Step>)>> = BTreeMap::new();
         for ((state, input, now), step) in &self.steps {
-            ways.entry(*state).or_default().push((*input, *now, Rc::clone(step)));
+            transitions.entry(*state).or_default().push((*input, *now, Rc::clone(step)));
         }
         let joins = std::mem::take(&mut self.joins);
         let mut compared = 0;
         for (joined, from, by, at) in joins {
-            for first in ways.get(&joined).into_iter().flatten() {
-                let mut node = self.revived(from);
+            for first in transitions.get(&joined).into_iter().flatten() {
+                let mut node = self.replay(from);
                 feed(&mut node, &self.inputs[by as usize], at);
                 let mut on = Some(first);
                 while let Some((input, now, step)) = on {
@@ -242,7 +252,7 @@ impl Memo {
                     assert_eq!(sent, step.packets, "{:?}", self.input(*input));
                     assert_eq!(format!("{facts:?}"), format!("{:?}", step.facts));
                     compared += 1;
-                    on = ways.get(&step.to).and_then(|all| all.get(compared % all.len()));
+                    on = transitions.get(&step.to).and_then(|all| all.get(compared % all.len()));
                 }
             }
         }
@@ -250,7 +260,8 @@ impl Memo {
     }
 }
 
-/// Oracles look at the order of these facts, and of a member that does not know also when.
+/// Extends the hash of observed facts. The oracles depend on their order, and also on the time of a
+/// `FlushIncomplete`.
 fn seen_after(seen: u64, fact: &EventKind, now: Time) -> u64 {
     let mut h = DefaultHasher::new();
     (seen, format!("{fact:?}")).hash(&mut h);
@@ -260,8 +271,8 @@ fn seen_after(seen: u64, fact: &EventKind, now: Time) -> u64 {
     h.finish()
 }
 
-/// What a node writes of itself, as a hash.
-fn written(node: &Node) -> u64 {
+/// Returns the hash of a node's serialized state.
+fn state_hash(node: &Node) -> u64 {
     struct Hashed(DefaultHasher);
     impl Write for Hashed {
         fn write_str(&mut self, s: &str) -> fmt::Result {
@@ -271,6 +282,6 @@ fn written(node: &Node) -> u64 {
     }
     let mut h = Hashed(DefaultHasher::new());
     let written = node.write_state(&mut h);
-    debug_assert!(written.is_ok(), "a hash takes everything");
+    debug_assert!(written.is_ok(), "writing to a hasher cannot fail");
     h.0.finish()
 }

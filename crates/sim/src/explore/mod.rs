@@ -1,22 +1,26 @@
-//! Every order of what can happen in a small situation, over the real code: which packet arrives
-//! next, which one is lost, who dies. Random runs find what is likely; this finds what is possible.
+//! Exhaustive exploration of a small scenario, using the real protocol code.
 //!
-//! The search is depth first, and goes on from each state once. A state is what can matter later: what
-//! every node writes of itself ([`Node::write_state`](rgroups_core::node::Node::write_state)), what
-//! the oracles have seen of it, the packets and notices on their way, and the time. Two orders that come
-//! to the same are one state from there on. States are told apart by hashes of 64 bits.
+//! The explorer enumerates every choice of which packet arrives next, which is lost and which
+//! member crashes. It therefore finds interleavings that are too unlikely for random runs.
 //!
-//! Nodes cannot be copied. Instead what a node makes of an input is remembered, so that each step of each
-//! node is run once and looked up from then on, whatever the others did meanwhile.
+//! The search is depth-first and expands each state once. A state consists of everything that can
+//! affect the future: each node's serialized state
+//! ([`Node::write_state`](rgroups_core::node::Node::write_state)), the facts that the oracles have
+//! observed, the packets and crash notifications in flight, and the time. Interleavings that reach
+//! the same state are merged. States are compared by 64-bit hashes.
 //!
-//! What is bounded, so that an exploration ends; what needs more than this is not found here:
+//! Nodes cannot be cloned. Instead, each node's response to an input is memoized, so every step of
+//! a node runs once regardless of the state of the other nodes.
 //!
-//! * Packets take no time. Timers fire when nothing is on its way any more; with
-//!   [`Limits::late`], so many times also while something is, which then arrives after them.
-//! * The stack has no MERGE3, failure detection, flow control or fragmentation.
-//! * Everybody hears of a death sooner or later, in any order, at any point of the repair.
-//! * A run ends when all who live have installed a view of exactly themselves, or after
-//!   [`PATIENCE`] in which they have not, which breaks B2.
+//! These bounds make the search finite. It does not find bugs that require exceeding them:
+//!
+//! - Packets have no latency. Timers fire when nothing is in flight, and up to [`Limits::late`]
+//!   times while packets are in flight, which then arrive after the timers.
+//! - The stack has no MERGE3, failure detection, flow control or fragmentation.
+//! - Every surviving member eventually learns of a crash, in any order and at any point of the
+//!   repair.
+//! - A run ends when the surviving members have installed a view of exactly themselves, or after
+//!   [`CONVERGENCE_TIMEOUT`], which violates B2.
 
 mod input;
 mod memo;
@@ -24,25 +28,25 @@ mod search;
 mod situation;
 mod world;
 
-pub use search::{Finding, Found, explore};
+pub use search::{Exploration, Finding, explore};
 pub use situation::{Situation, Victim};
-pub use world::{Choice, PATIENCE};
+pub use world::{CONVERGENCE_TIMEOUT, Choice};
 
-/// How much goes wrong at most in one run.
+/// The fault budget of one run, and the size limit of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Packets that are lost.
+    /// Maximum number of lost packets.
     pub losses: u8,
-    /// Members that die during the repair.
+    /// Maximum number of members that crash during the repair.
     pub crashes: u8,
-    /// How often timers fire while packets are on their way.
+    /// Maximum number of times that timers fire while packets are in flight.
     pub late: u8,
-    /// States after which to stop; `None`: when there is nothing left.
+    /// Number of states after which the search stops; `None` means unlimited.
     pub at_most: Option<u64>,
 }
 
 impl Limits {
-    /// What the repair must cope with: two losses and one death.
+    /// Returns the budget that tail repair must tolerate: two losses and one crash.
     #[must_use]
     pub fn whole() -> Self {
         Self { losses: 2, crashes: 1, late: 0, at_most: None }

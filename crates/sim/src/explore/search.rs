@@ -1,8 +1,8 @@
-//! Depth first over all choices, from each state once.
+//! Depth-first search over all choices, expanding each state once.
 
 use super::Limits;
 use super::situation::{Scene, Situation};
-use super::world::{Choice, Happened, World, record};
+use super::world::{Choice, NodeEvent, World, record};
 use crate::history::History;
 use crate::oracle;
 use crate::oracle::{Conditions, Violation};
@@ -10,50 +10,51 @@ use rgroups_core::{Duration, Time};
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A run that broke a promise.
+/// A run that violated an invariant.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// Which.
+    /// The violations.
     pub violations: Vec<Violation>,
-    /// What happened in it.
-    pub story: Vec<String>,
+    /// A description of each choice made in the run.
+    pub path_description: Vec<String>,
 }
 
-/// What exploration has come to.
+/// The statistics and findings of an exploration.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
-    /// Different states.
+pub struct Exploration {
+    /// Number of distinct states.
     pub states: u64,
-    /// Of these, how many are the end of a run.
+    /// Number of states that end a run.
     pub runs: u64,
-    /// Of these, in how many somebody did not know whether all have the same.
+    /// Number of runs in which a member could not determine whether all members delivered the same
+    /// tail.
     pub unknown: u64,
-    /// Of the runs, how many broke a promise.
+    /// Number of runs that violated an invariant.
     pub broken: u64,
-    /// Choices that were carried out: ways from state to state.
+    /// Number of transitions executed.
     pub steps: u64,
-    /// Different ends, as the oracles see them.
+    /// Number of distinct outcomes, as seen by the oracles.
     pub outcomes: u64,
-    /// Different states of single nodes.
+    /// Number of distinct states of individual nodes.
     pub node_states: u64,
-    /// Steps of single nodes that were run.
+    /// Number of steps executed by individual nodes.
     pub node_steps: u64,
-    /// The longest run.
+    /// Length of the longest run, in choices.
     pub longest: usize,
-    /// Choices that are still to be tried in the states on the way to where the search is.
+    /// Number of untried choices along the current search path.
     pub open: usize,
-    /// Nothing was left.
+    /// Whether the state space was exhausted.
     pub complete: bool,
-    /// The first few runs that broke a promise.
+    /// The first few runs that violated an invariant.
     pub findings: Vec<Finding>,
 }
 
-/// Findings after which exploration stops.
-const ENOUGH: usize = 5;
-/// After so many steps each time the caller is told.
-const TELL_EVERY: u64 = 1 << 14;
+/// Number of findings after which the search stops.
+const MAX_FINDINGS: usize = 5;
+/// Number of steps between progress reports.
+const PROGRESS_STEPS: u64 = 1 << 14;
 
-/// What has gone wrong so far in a run.
+/// The faults injected so far in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Spent {
     losses: u8,
@@ -61,28 +62,31 @@ struct Spent {
     late: u8,
 }
 
-/// A state on the way to where the search is.
+/// A state on the current search path.
 struct Level {
     world: World,
     spent: Spent,
     choices: Vec<Choice>,
-    /// Of these, how many were made.
+    /// Number of `choices` already tried.
     made: usize,
 }
 
-/// What the oracles said of an outcome.
+/// The oracles' verdict on an outcome.
 #[derive(Clone, Copy)]
 struct Verdict {
     sound: bool,
     unknown: bool,
 }
 
-/// Explores everything that can happen in `situation` within `limits`. Tells from time to time how
-/// far it has come.
+/// Explores all runs of `situation` within `limits`. Calls `progress` periodically.
 #[must_use]
-pub fn explore(situation: &Situation, limits: &Limits, tell: &mut dyn FnMut(&Found)) -> Found {
+pub fn explore(
+    situation: &Situation,
+    limits: &Limits,
+    progress: &mut dyn FnMut(&Exploration),
+) -> Exploration {
     let mut search = Search::new(situation.set_up(), *limits);
-    search.run(tell);
+    search.run(progress);
     search.found
 }
 
@@ -92,7 +96,7 @@ pub(super) struct Search {
     seen: HashSet<u64>,
     path: Vec<Level>,
     verdicts: HashMap<u64, Verdict>,
-    pub(super) found: Found,
+    pub(super) found: Exploration,
 }
 
 impl Search {
@@ -103,15 +107,15 @@ impl Search {
             seen: HashSet::new(),
             path: Vec::new(),
             verdicts: HashMap::new(),
-            found: Found::default(),
+            found: Exploration::default(),
         };
         let world = search.scene.world.clone();
-        search.come_to(world, Spent::default());
+        search.visit(world, Spent::default());
         search
     }
 
-    pub(super) fn run(&mut self, tell: &mut dyn FnMut(&Found)) {
-        while self.found.findings.len() < ENOUGH
+    pub(super) fn run(&mut self, progress: &mut dyn FnMut(&Exploration)) {
+        while self.found.findings.len() < MAX_FINDINGS
             && self.limits.at_most.is_none_or(|most| self.found.states < most)
         {
             let Some(level) = self.path.last_mut() else {
@@ -127,10 +131,10 @@ impl Search {
             let mut world = level.world.clone();
             world.apply(choice, &mut self.scene.memo, &mut |_, _, _| {});
             self.found.steps += 1;
-            self.come_to(world, spent);
-            if self.found.steps.is_multiple_of(TELL_EVERY) {
+            self.visit(world, spent);
+            if self.found.steps.is_multiple_of(PROGRESS_STEPS) {
                 self.count();
-                tell(&self.found);
+                progress(&self.found);
             }
         }
         self.count();
@@ -139,11 +143,11 @@ impl Search {
     fn count(&mut self) {
         self.found.open = self.path.iter().map(|l| l.choices.len() - l.made).sum();
         self.found.outcomes = self.verdicts.len() as u64;
-        (self.found.node_states, self.found.node_steps) = self.scene.memo.met();
+        (self.found.node_states, self.found.node_steps) = self.scene.memo.counts();
     }
 
-    /// Goes on from this state later, if it is new and no end.
-    fn come_to(&mut self, world: World, spent: Spent) {
+    /// Visits a state. A new state is checked if it ends a run, and otherwise pushed for expansion.
+    fn visit(&mut self, world: World, spent: Spent) {
         let memo = &self.scene.memo;
         if !self.seen.insert(hash(&(world.identity(memo), spent))) {
             return;
@@ -163,14 +167,14 @@ impl Search {
         self.path.push(Level { world, spent, choices, made: 0 });
     }
 
-    /// What is still on its way arrives, and then the oracles look at all of it.
+    /// Delivers the packets still in flight, then checks the run with the oracles.
     fn end(&mut self, mut world: World) {
-        let together = world.is_one_group(&self.scene.memo);
+        let converged = world.is_one_group(&self.scene.memo);
         settle(&mut world, &mut self.scene, &mut |_, _, _| {});
-        let outcome = hash(&(world.outcome(&self.scene.memo), together));
+        let outcome = hash(&(world.outcome(&self.scene.memo), converged));
         let verdict = match self.verdicts.get(&outcome) {
             Some(verdict) => *verdict,
-            None => self.judge(together),
+            None => self.check_run(converged),
         };
         self.verdicts.insert(outcome, verdict);
         self.found.runs += 1;
@@ -178,42 +182,43 @@ impl Search {
         self.found.broken += u64::from(!verdict.sound);
     }
 
-    fn judge(&mut self, together: bool) -> Verdict {
+    fn check_run(&mut self, converged: bool) -> Verdict {
         let mut history = self.scene.history.clone();
-        let story = self.again(&mut history);
+        let path_description = self.replay_path(&mut history);
         let c = conditions();
         let mut violations = oracle::tails::check(&history);
         violations.extend(oracle::delivery::check(&history, &c));
         violations.extend(oracle::views::check(&history));
-        if !together {
-            let text = "the survivors have no view of exactly themselves".to_owned();
+        if !converged {
+            let text =
+                "the surviving members did not install a view of exactly themselves".to_owned();
             violations.push(Violation::new("B2", text));
         }
         let unknown = oracle::tails::is_unknown(&history);
         let sound = violations.is_empty();
-        if !sound && self.found.findings.len() < ENOUGH {
-            self.found.findings.push(Finding { violations, story });
+        if !sound && self.found.findings.len() < MAX_FINDINGS {
+            self.found.findings.push(Finding { violations, path_description });
         }
         Verdict { sound, unknown }
     }
 
-    /// Goes the way to where the search is again and writes it down.
-    fn again(&mut self, history: &mut History) -> Vec<String> {
+    /// Replays the current search path into `history`. Returns a description of each choice.
+    fn replay_path(&mut self, history: &mut History) -> Vec<String> {
         let mut world = self.scene.world.clone();
-        let mut watch = |at: Time, site: usize, what: Happened| record(history, at, site, &what);
-        let mut story = Vec::new();
+        let mut watch = |at: Time, site: usize, value: NodeEvent| record(history, at, site, &value);
+        let mut path_description = Vec::new();
         for level in &self.path {
             let choice = level.choices[level.made - 1];
-            story.push(world.told(choice, &self.scene.memo));
+            path_description.push(world.describe(choice, &self.scene.memo));
             world.apply(choice, &mut self.scene.memo, &mut watch);
         }
         settle(&mut world, &mut self.scene, &mut watch);
-        story
+        path_description
     }
 }
 
-/// What is on its way arrives.
-fn settle(world: &mut World, scene: &mut Scene, watch: &mut dyn FnMut(Time, usize, Happened)) {
+/// Delivers everything in flight.
+fn settle(world: &mut World, scene: &mut Scene, watch: &mut dyn FnMut(Time, usize, NodeEvent)) {
     world.run_until(Duration::from_millis(500), &mut scene.memo, watch, |_, _| false);
 }
 
@@ -223,14 +228,14 @@ impl Spent {
             Choice::Lose(_) => Self { losses: self.losses + 1, ..self },
             Choice::Crash(_) => Self { crashes: self.crashes + 1, ..self },
             Choice::Pass if !w.is_calm() => Self { late: self.late + 1, ..self },
-            Choice::Pass | Choice::Deliver(_) | Choice::Hear(_) => self,
+            Choice::Pass | Choice::Deliver(_) | Choice::LearnOfCrash(_) => self,
         }
     }
 }
 
-fn hash(what: &impl Hash) -> u64 {
+fn hash(value: &impl Hash) -> u64 {
     let mut h = DefaultHasher::new();
-    what.hash(&mut h);
+    value.hash(&mut h);
     h.finish()
 }
 

@@ -1,4 +1,4 @@
-//! Where exploration begins.
+//! The initial state of an exploration.
 
 use super::input::Input;
 use super::memo::Memo;
@@ -11,43 +11,43 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Duration, Rng};
 
-/// Which member is excluded.
+/// The member that crashes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
-    /// One that others follow in the view; the coordinator stays.
+    /// A member other than the coordinator.
     Member,
-    /// The coordinator: another one takes over.
+    /// The coordinator, which another member must replace.
     Coordinator,
 }
 
-/// Three members survive a fourth, and each has received something else of what it sent last.
+/// A group of four in which one member has crashed. Each survivor has received a different subset
+/// of its last messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Situation {
-    /// Who is gone.
+    /// The crashed member.
     pub victim: Victim,
-    /// A deliberately wrong protocol.
+    /// A deliberate protocol bug to enable.
     #[cfg(feature = "mutants")]
     pub mutant: Option<rgroups_core::stack::mutants::Mutant>,
 }
 
-/// What each survivor got of the victim's messages 1 to 6, of which 4 is out of band: message 1 all
-/// of them, 2 the first and the second, 3 only the second, 4 only the third (which delivers it at
-/// once), 5 nobody, and 6 the first.
-const GOT: [&[usize]; 3] = [&[1, 2, 6], &[1, 2, 3], &[1, 4]];
+/// The victim's messages (1 to 6) that each survivor received. Message 4 is out of band, so the
+/// third survivor delivers it immediately. No survivor received message 5.
+const RECEIVED: [&[usize]; 3] = [&[1, 2, 6], &[1, 2, 3], &[1, 4]];
 const OUT_OF_BAND: usize = 4;
 const MESSAGES: usize = 6;
 
-/// The moment at which the victim is dead, and the survivors are about to hear of it.
+/// The state just after the victim crashed, before the survivors learn of it.
 #[derive(Debug)]
 pub(super) struct Scene {
     pub(super) memo: Memo,
     pub(super) world: World,
-    /// What has happened until then.
+    /// The history up to this point.
     pub(super) history: History,
 }
 
 impl Situation {
-    /// With tail repair as it is.
+    /// Creates a situation with the unmodified protocols.
     #[must_use]
     pub fn new(victim: Victim) -> Self {
         Self {
@@ -71,9 +71,9 @@ impl Situation {
                 let has = |at: usize| memo.view(w.sites[at].state).map(|v| v.members.len());
                 (0..=i).all(|at| has(at) == Some(i + 1))
             };
-            assert!(scene.run_until(Duration::from_secs(30), whole), "{name} joins");
+            assert!(scene.run_until(Duration::from_secs(30), whole), "{name} failed to join");
         }
-        // What is left of the join: acknowledgements, announcements.
+        // Let the remaining join traffic (acknowledgements, announcements) finish.
         scene.run_until(Duration::from_secs(3), |_, _| false);
         scene.world.packets.clear();
         #[cfg(feature = "mutants")]
@@ -91,8 +91,8 @@ impl Situation {
             let Scene { memo, world, .. } = &mut scene;
             world.packets.retain(|p| match memo.input(*p) {
                 Input::Packet { to, .. } => {
-                    let place = survivors.iter().position(|s| s == to);
-                    place.is_some_and(|i| GOT[i].contains(&n))
+                    let index = survivors.iter().position(|s| s == to);
+                    index.is_some_and(|i| RECEIVED[i].contains(&n))
                 }
                 _ => false,
             });
@@ -100,7 +100,7 @@ impl Situation {
             scene.world.packets.clear();
         }
         let Scene { memo, world, history } = &mut scene;
-        world.crash(victim, memo, &mut |at, site, what| record(history, at, site, &what));
+        world.crash(victim, memo, &mut |at, site, event| record(history, at, site, &event));
         world.begin();
         scene
     }
@@ -113,29 +113,29 @@ impl Scene {
         let bound = Bound { transport: addresses::transport(host), listeners: Vec::new() };
         let seed = rng.next_u64();
         let env = NodeEnv { local: id, name: name.into(), bound, seed, tracing: true };
-        let life = self.history.add_life(host, name.to_owned(), id);
+        let incarnation = self.history.add_incarnation(host, name.to_owned(), id);
         self.history.facts.push(Fact {
             at: self.world.now,
-            life: Some(life),
-            what: EventKind::Started,
+            incarnation: Some(incarnation),
+            event: EventKind::Started,
         });
         let state = self.memo.add(env);
         let Scene { memo, world, history } = self;
-        world.start(state, memo, &mut |at, site, what| record(history, at, site, &what));
+        world.start(state, memo, &mut |at, site, event| record(history, at, site, &event));
     }
 
     fn give(&mut self, at: usize, input: Input) {
         let Scene { memo, world, history } = self;
-        world.give(at, input, memo, &mut |at, site, what| record(history, at, site, &what));
+        world.give(at, input, memo, &mut |at, site, event| record(history, at, site, &event));
     }
 
     fn run_until(&mut self, limit: Duration, done: impl Fn(&World, &Memo) -> bool) -> bool {
         let Scene { memo, world, history } = self;
-        let mut watch = |at, site, what| record(history, at, site, &what);
+        let mut watch = |at, site, event| record(history, at, site, &event);
         world.run_until(limit, memo, &mut watch, done)
     }
 
-    /// A multicast of node `at`.
+    /// Sends a multicast from node `at`.
     fn send(&mut self, at: usize, oob: bool) {
         let id = MessageId(self.history.messages.len() as u32);
         let sender = crate::connections::Incarnation(at);
@@ -149,7 +149,8 @@ impl Scene {
             size: payload::SMALLEST,
             sync: None,
         });
-        let sent = Fact { at: self.world.now, life: Some(sender), what: EventKind::Sent(id) };
+        let sent =
+            Fact { at: self.world.now, incarnation: Some(sender), event: EventKind::Sent(id) };
         self.history.facts.push(sent);
         self.give(at, Input::Send { id, oob });
     }

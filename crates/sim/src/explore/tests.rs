@@ -1,5 +1,5 @@
-//! What the explorer finds, and that it can find something. `rgroups sim explore tail-repair` tells
-//! more of the same.
+//! Checks that tail repair passes exploration, and that the explorer detects mutants.
+//! `rgroups sim explore tail-repair` runs larger searches.
 
 use super::search::Search;
 use super::*;
@@ -8,14 +8,14 @@ fn limits(losses: u8, crashes: u8) -> Limits {
     Limits { losses, crashes, late: 0, at_most: None }
 }
 
-fn explored(situation: &Situation, limits: &Limits) -> Found {
+fn explored(situation: &Situation, limits: &Limits) -> Exploration {
     let found = explore(situation, limits, &mut |_| {});
     println!("{situation:?}, {limits:?}: {found:?}");
     found
 }
 
-/// Everything, without a violation.
-fn sound(victim: Victim, limits: &Limits) -> Found {
+/// Asserts that the search completes without a violation.
+fn sound(victim: Victim, limits: &Limits) -> Exploration {
     let found = explored(&Situation::new(victim), limits);
     assert!(found.broken == 0, "{:?}", found.findings[0]);
     assert!(found.complete);
@@ -23,24 +23,24 @@ fn sound(victim: Victim, limits: &Limits) -> Found {
 }
 
 #[test]
-fn whatever_arrives_first_and_whatever_two_packets_are_lost_all_survivors_agree_and_know_it() {
+fn survivors_agree_despite_any_two_losses() {
     for victim in [Victim::Member, Victim::Coordinator] {
         let found = sound(victim, &limits(2, 0));
         assert!(found.runs > 100, "{found:?}");
-        assert_eq!(found.unknown, 0, "everybody could be asked");
+        assert_eq!(found.unknown, 0, "every survivor was reachable");
     }
 }
 
 #[test]
-fn with_a_death_and_a_loss_all_survivors_agree_and_know_it() {
+fn survivors_agree_despite_a_crash_and_a_loss() {
     for (victim, losses) in [(Victim::Member, 1), (Victim::Coordinator, 0)] {
         let found = sound(victim, &limits(losses, 1));
-        assert_eq!(found.unknown, 0, "who died is not waited for");
+        assert_eq!(found.unknown, 0, "a crashed member is not awaited");
     }
 }
 
 #[test]
-fn nodes_that_write_the_same_of_themselves_do_the_same_whatever_they_were_given_before() {
+fn nodes_with_equal_state_behave_identically() {
     let mut search = Search::new(Situation::new(Victim::Member).set_up(), limits(0, 1));
     search.run(&mut |_| {});
     let compared = search.scene.memo.compare();
@@ -49,33 +49,33 @@ fn nodes_that_write_the_same_of_themselves_do_the_same_whatever_they_were_given_
 }
 
 #[cfg(feature = "mutants")]
-fn breaks(situation: &Situation, limits: &Limits) -> Vec<&'static str> {
+fn violated_invariants(situation: &Situation, limits: &Limits) -> Vec<&'static str> {
     let found = explored(situation, limits);
     found.findings.iter().flat_map(|f| f.violations.iter().map(|v| v.invariant)).collect()
 }
 
 #[cfg(feature = "mutants")]
-fn wrong(mutant: rgroups_core::stack::mutants::Mutant) -> Situation {
+fn with_mutant(mutant: rgroups_core::stack::mutants::Mutant) -> Situation {
     Situation { mutant: Some(mutant), ..Situation::new(Victim::Member) }
 }
 
 #[cfg(feature = "mutants")]
 #[test]
-fn without_the_repair_the_survivors_differ_and_that_is_noticed() {
+fn explorer_detects_missing_tail_repair() {
     let mutant = rgroups_core::stack::mutants::Mutant::TailsNotRepaired;
-    assert!(breaks(&wrong(mutant), &limits(0, 0)).contains(&"C11a"));
+    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&"C11a"));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_decider_that_does_not_wait_for_the_others_is_noticed() {
+fn explorer_detects_decider_that_skips_reports() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReportsNotAwaited;
-    assert!(breaks(&wrong(mutant), &limits(0, 0)).contains(&"C11a"));
+    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&"C11a"));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_view_that_is_installed_although_another_one_took_its_place_is_noticed() {
+fn explorer_detects_installation_of_a_replaced_view() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReplacedViewInstalled;
-    assert!(breaks(&wrong(mutant), &limits(1, 1)).contains(&"C11a"));
+    assert!(violated_invariants(&with_mutant(mutant), &limits(1, 1)).contains(&"C11a"));
 }

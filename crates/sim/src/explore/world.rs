@@ -1,4 +1,5 @@
-//! Some nodes and the packets between them. Nothing happens by itself: every step is a choice.
+//! The global state of an exploration: the nodes and the packets in flight. It changes only through
+//! an explicit [`Choice`].
 
 use super::input::Input;
 use super::memo::{InputId, Memo, StateId, Step};
@@ -8,21 +9,21 @@ use rgroups_core::{Duration, Time};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-/// Within this time the survivors must have a view of exactly themselves.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// The time within which the surviving members must install a view of exactly themselves.
+pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What happens next. Packets are named by their place among those on their way.
+/// A transition. Packets are identified by their index among the packets in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Choice {
     /// This packet arrives.
     Deliver(u8),
     /// This packet is lost.
     Lose(u8),
-    /// The node of this number dies.
+    /// The node with this index crashes.
     Crash(u8),
-    /// The node of this number hears of the oldest death that it has not heard of.
-    Hear(u8),
-    /// Time passes until the next timer of anybody.
+    /// The node with this index learns of the oldest crash that it does not know of yet.
+    LearnOfCrash(u8),
+    /// Time advances to the earliest timer of any node.
     Pass,
 }
 
@@ -30,48 +31,48 @@ pub enum Choice {
 pub(super) struct Site {
     pub(super) state: StateId,
     pub(super) alive: bool,
-    /// Deaths that it has not heard of.
+    /// Crashes that this node has not learned of yet.
     notices: Vec<u8>,
 }
 
-/// All of it.
+/// The nodes, the packets in flight and the time.
 #[derive(Clone, Debug)]
 pub(super) struct World {
     pub(super) sites: Vec<Site>,
-    /// Packets on their way, by their numbers.
+    /// Packets in flight, sorted by id.
     pub(super) packets: Vec<InputId>,
     pub(super) now: Time,
     began: Time,
 }
 
-/// Who wants to know what happens: when, to whom, what.
-pub(super) type Watch<'a> = &'a mut dyn FnMut(Time, usize, Happened);
+/// An observer that is called with the time, the node index and the event.
+pub(super) type Watch<'a> = &'a mut dyn FnMut(Time, usize, NodeEvent);
 
-/// What happens to a node.
-pub(super) enum Happened {
-    Did(Rc<Step>),
+/// An event at a node.
+pub(super) enum NodeEvent {
+    Stepped(Rc<Step>),
     Died,
 }
 
 impl World {
-    /// An empty one.
+    /// Creates a world without nodes.
     pub(super) fn new() -> Self {
         Self { sites: Vec::new(), packets: Vec::new(), now: Time::ZERO, began: Time::ZERO }
     }
 
-    /// A further node, which connects.
+    /// Adds a node and connects it.
     pub(super) fn start(&mut self, state: StateId, memo: &mut Memo, watch: Watch<'_>) {
         self.sites.push(Site { state, alive: true, notices: Vec::new() });
         self.give(self.sites.len() - 1, Input::Connect, memo, watch);
     }
 
-    /// Gives something to a node.
+    /// Applies an input to a node.
     pub(super) fn give(&mut self, at: usize, input: Input, memo: &mut Memo, watch: Watch<'_>) {
         let input = memo.id(input);
         self.step(at, input, memo, watch);
     }
 
-    /// Everything that is on its way arrives, and time passes, until `done` holds. Whether it does
+    /// Delivers everything in flight and advances time until `done` holds. Returns whether it holds
     /// within `limit`.
     pub(super) fn run_until(
         &mut self,
@@ -85,7 +86,7 @@ impl World {
             if !self.packets.is_empty() {
                 self.apply(Choice::Deliver(0), memo, watch);
             } else if let Some(at) = self.sites.iter().position(|s| !s.notices.is_empty()) {
-                self.apply(Choice::Hear(at as u8), memo, watch);
+                self.apply(Choice::LearnOfCrash(at as u8), memo, watch);
             } else if self.next_timer(memo).is_some_and(|at| at <= end) {
                 self.apply(Choice::Pass, memo, watch);
             } else {
@@ -95,18 +96,18 @@ impl World {
         true
     }
 
-    /// From here on the time counts in which the survivors must find together.
+    /// Starts the convergence timeout.
     pub(super) fn begin(&mut self) {
         self.began = self.now;
     }
 
-    /// Whether that time is over.
+    /// Returns whether the convergence timeout has expired.
     pub(super) fn is_late(&self) -> bool {
-        self.now.since(self.began) > PATIENCE
+        self.now.since(self.began) > CONVERGENCE_TIMEOUT
     }
 
-    /// What can happen: deliveries first, then deaths heard of, losses and deaths. Equal packets are
-    /// one choice.
+    /// Returns the enabled choices, in this order: deliveries, crash notifications, losses,
+    /// crashes, timers. Identical packets yield one choice.
     pub(super) fn choices(
         &self,
         memo: &Memo,
@@ -124,7 +125,7 @@ impl World {
             all.filter(move |(_, s)| s.alive && which(s)).map(|(i, _)| i)
         };
         let mut choices: Vec<Choice> = packets.clone().map(Choice::Deliver).collect();
-        choices.extend(sites(|s| !s.notices.is_empty()).map(Choice::Hear));
+        choices.extend(sites(|s| !s.notices.is_empty()).map(Choice::LearnOfCrash));
         if losses {
             choices.extend(packets.map(Choice::Lose));
         }
@@ -137,12 +138,12 @@ impl World {
         choices
     }
 
-    /// Whether nothing is on its way.
+    /// Returns whether no packet or crash notification is in flight.
     pub(super) fn is_calm(&self) -> bool {
         self.packets.is_empty() && self.sites.iter().all(|s| s.notices.is_empty())
     }
 
-    /// Does it.
+    /// Applies a choice.
     pub(super) fn apply(&mut self, choice: Choice, memo: &mut Memo, watch: Watch<'_>) {
         match choice {
             Choice::Deliver(i) => {
@@ -153,10 +154,10 @@ impl World {
                 self.packets.remove(usize::from(i));
             }
             Choice::Crash(at) => self.crash(usize::from(at), memo, watch),
-            Choice::Hear(at) => {
+            Choice::LearnOfCrash(at) => {
                 let at = usize::from(at);
-                let who = memo.identity(self.sites[at].notices.remove(0).into());
-                self.give(at, Input::Suspect(who), memo, watch);
+                let crashed = memo.identity(self.sites[at].notices.remove(0).into());
+                self.give(at, Input::Suspect(crashed), memo, watch);
             }
             Choice::Pass => {
                 let Some(time) = self.next_timer(memo) else { return };
@@ -172,24 +173,26 @@ impl World {
         }
     }
 
-    /// The node dies, and whatever is on its way to it with it. Everybody will hear of it.
+    /// Crashes a node, drops the packets in flight to it, and queues a notification for every
+    /// surviving node.
     pub(super) fn crash(&mut self, at: usize, memo: &Memo, watch: Watch<'_>) {
         self.sites[at].alive = false;
         self.sites[at].notices.clear();
-        watch(self.now, at, Happened::Died);
+        watch(self.now, at, NodeEvent::Died);
         self.packets.retain(|p| receiver(*p, memo) != at);
         for s in self.sites.iter_mut().filter(|s| s.alive) {
             s.notices.push(at as u8);
         }
     }
 
-    /// Tells it from all worlds with another future, or another past in the eyes of an oracle.
+    /// Returns a hash that distinguishes worlds with a different future, or with a past that an
+    /// oracle can tell apart.
     pub(super) fn identity(&self, memo: &Memo) -> u64 {
         let mut h = DefaultHasher::new();
         for s in &self.sites {
             match s.alive {
                 true => (s.state, &s.notices).hash(&mut h),
-                // Of a dead one only what was seen of it matters.
+                // For a crashed node, only its observed facts matter.
                 false => (u32::MAX, memo.seen(s.state)).hash(&mut h),
             }
         }
@@ -197,7 +200,7 @@ impl World {
         h.finish()
     }
 
-    /// What the oracles see of it.
+    /// Returns a hash of the facts that the oracles have observed.
     pub(super) fn outcome(&self, memo: &Memo) -> u64 {
         let mut h = DefaultHasher::new();
         for s in &self.sites {
@@ -206,8 +209,8 @@ impl World {
         h.finish()
     }
 
-    /// What a choice means here.
-    pub(super) fn told(&self, choice: Choice, memo: &Memo) -> String {
+    /// Describes a choice in this state.
+    pub(super) fn describe(&self, choice: Choice, memo: &Memo) -> String {
         let packet = |i: u8| match memo.input(self.packets[usize::from(i)]) {
             input @ Input::Packet { from, to, .. } => {
                 let (from, to) = (memo.name((*from).into()), memo.name((*to).into()));
@@ -218,16 +221,16 @@ impl World {
         match choice {
             Choice::Deliver(i) => format!("arrives: {}", packet(i)),
             Choice::Lose(i) => format!("lost: {}", packet(i)),
-            Choice::Crash(at) => format!("{} dies", memo.name(at.into())),
-            Choice::Hear(at) => {
-                let who = self.sites[usize::from(at)].notices[0];
-                format!("{} hears that {} is gone", memo.name(at.into()), memo.name(who.into()))
+            Choice::Crash(at) => format!("{} crashes", memo.name(at.into())),
+            Choice::LearnOfCrash(at) => {
+                let crashed = self.sites[usize::from(at)].notices[0];
+                format!("{} suspects {}", memo.name(at.into()), memo.name(crashed.into()))
             }
             Choice::Pass => format!("time passes after {:?}", self.now.since(self.began)),
         }
     }
 
-    /// Whether all who live are in one view of exactly themselves.
+    /// Returns whether the surviving nodes share one view of exactly themselves.
     pub(super) fn is_one_group(&self, memo: &Memo) -> bool {
         let living = || self.sites.iter().enumerate().filter(|(_, s)| s.alive);
         let views = || living().map(|(_, s)| memo.view(s.state));
@@ -242,11 +245,11 @@ impl World {
         self.sites[at].state = step.to;
         for packet in &step.packets {
             if self.sites.get(receiver(*packet, memo)).is_some_and(|s| s.alive) {
-                let place = self.packets.partition_point(|p| p <= packet);
-                self.packets.insert(place, *packet);
+                let index = self.packets.partition_point(|p| p <= packet);
+                self.packets.insert(index, *packet);
             }
         }
-        watch(self.now, at, Happened::Did(step));
+        watch(self.now, at, NodeEvent::Stepped(step));
     }
 
     fn next_timer(&self, memo: &Memo) -> Option<Time> {
@@ -255,17 +258,17 @@ impl World {
     }
 }
 
-/// Writes what happens to a history.
-pub(super) fn record(h: &mut History, at: Time, site: usize, what: &Happened) {
-    let life = Some(Incarnation(site));
-    let mut push = |what| h.facts.push(Fact { at, life, what });
-    match what {
-        Happened::Did(step) => step.facts.iter().for_each(|fact| push(fact.clone())),
-        Happened::Died => push(EventKind::Died { power_off: false }),
+/// Appends a node's event to a history.
+pub(super) fn record(h: &mut History, at: Time, site: usize, event: &NodeEvent) {
+    let incarnation = Some(Incarnation(site));
+    let mut push = |event| h.facts.push(Fact { at, incarnation, event });
+    match event {
+        NodeEvent::Stepped(step) => step.facts.iter().for_each(|fact| push(fact.clone())),
+        NodeEvent::Died => push(EventKind::Died { power_off: false }),
     }
 }
 
-/// The node that a packet goes to.
+/// Returns the index of a packet's receiver.
 fn receiver(packet: InputId, memo: &Memo) -> usize {
     match memo.input(packet) {
         Input::Packet { to, .. } => (*to).into(),

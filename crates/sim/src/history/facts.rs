@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 
-/// A list of facts in the order in which they happened.
+/// A list of facts in chronological order.
 ///
 /// Oracles look up a member's views once per message or RPC, so scanning the list would be
 /// quadratic. The index is built on first use and discarded by any mutable access.
@@ -26,17 +26,20 @@ struct Index {
 }
 
 impl Facts {
-    /// The facts of one incarnation, with their positions.
-    pub(super) fn of(&self, life: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
-        self.at(self.index().all.get(&life))
+    /// Returns the facts of one incarnation, with their positions.
+    pub(super) fn of(&self, incarnation: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
+        self.at(self.index().all.get(&incarnation))
     }
 
-    /// The views and membership state changes of one incarnation, with their positions.
-    pub(super) fn lifecycle_of(&self, life: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
-        self.at(self.index().lifecycle.get(&life))
+    /// Returns the views and membership state changes of one incarnation, with their positions.
+    pub(super) fn lifecycle_of(
+        &self,
+        incarnation: Incarnation,
+    ) -> impl Iterator<Item = (usize, &Fact)> {
+        self.at(self.index().lifecycle.get(&incarnation))
     }
 
-    /// The position at which `phase` first begins.
+    /// Returns the position at which `phase` first begins.
     pub(super) fn phase(&self, phase: Phase) -> Option<usize> {
         self.index().phases.iter().find(|(p, _)| *p == phase).map(|(_, i)| *i)
     }
@@ -52,13 +55,13 @@ impl Facts {
         self.index.get_or_init(|| {
             let mut index = Index::default();
             for (i, fact) in self.list.iter().enumerate() {
-                if let EventKind::Phase(phase) = fact.what {
+                if let EventKind::Phase(phase) = fact.event {
                     index.phases.push((phase, i));
                 }
-                let Some(life) = fact.life else { continue };
-                index.all.entry(life).or_default().push(i);
-                if is_lifecycle(&fact.what) {
-                    index.lifecycle.entry(life).or_default().push(i);
+                let Some(incarnation) = fact.incarnation else { continue };
+                index.all.entry(incarnation).or_default().push(i);
+                if is_lifecycle(&fact.event) {
+                    index.lifecycle.entry(incarnation).or_default().push(i);
                 }
             }
             index
@@ -66,11 +69,11 @@ impl Facts {
     }
 }
 
-fn is_lifecycle(what: &EventKind) -> bool {
+fn is_lifecycle(event: &EventKind) -> bool {
     matches!(
-        what,
+        event,
         EventKind::View(_)
-            | EventKind::LeaveAsked
+            | EventKind::LeaveRequested
             | EventKind::Left { .. }
             | EventKind::Died { .. }
             | EventKind::Trace(Trace::Membership { .. })

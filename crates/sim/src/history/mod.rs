@@ -1,11 +1,10 @@
-//! What happened in a run, as the oracles read it: every fact once, in the order in which it
-//! happened.
+//! The record of a run that the oracles check: every fact once, in chronological order.
 
 mod facts;
 
 pub use facts::Facts;
 
-use crate::cluster::Errand;
+use crate::cluster::RpcBehaviour;
 use crate::connections::Incarnation;
 use crate::network::Host;
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
@@ -28,300 +27,305 @@ pub type CallEnd = Result<CallOutcome, SendRefusal>;
 
 /// The result of an operation on a counter or a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UseEnd {
+pub enum ObjectResult {
     /// The value of the counter.
     Counted(Result<i64, CounterFailure>),
     /// The fencing token of the lock.
     Locked(Result<u64, LockFailure>),
 }
 
-/// Names an application message of a run.
+/// Identifies an application message within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(pub u32);
 
-/// A run.
+/// The record of one run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// All incarnations; [`Incarnation`] is the index.
-    pub lives: Vec<LifeRecord>,
-    /// All application messages; [`MessageId`] is the index.
+    /// All incarnations, indexed by [`Incarnation`].
+    pub incarnations: Vec<IncarnationRecord>,
+    /// All application messages, indexed by [`MessageId`].
     pub messages: Vec<SentMessage>,
-    /// All calls of methods; [`number`](crate::cluster::number) of one is the index.
-    pub calls: Vec<MadeCall>,
-    /// What happened.
+    /// All RPCs, indexed by [`rpc_index`](crate::cluster::rpc_index).
+    pub calls: Vec<RpcRecord>,
+    /// The facts, in chronological order.
     pub facts: Facts,
     /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the facts because they
     /// are numerous and only the credit oracle reads them.
     pub metered: Vec<Fact>,
-    /// The settings of PRIMARY; the defaults if the stack has none.
+    /// The configuration of PRIMARY, or the defaults if the stack has no PRIMARY.
     pub primary: PrimaryConfig,
     by_identity: BTreeMap<Uuid, Incarnation>,
 }
 
-/// An incarnation.
+/// The host, name and UUID of an incarnation.
 #[derive(Clone, Debug)]
-pub struct LifeRecord {
-    /// Where it runs.
+pub struct IncarnationRecord {
+    /// The host on which it runs.
     pub host: Host,
-    /// Its name; later incarnations on a host are told apart by a number.
+    /// The logical name. Later incarnations on a host have a numeric suffix, as in `B.2`.
     pub name: String,
-    /// Its identity.
+    /// The member UUID.
     pub id: Uuid,
 }
 
-/// A message that an application sent.
+/// A message sent by an application.
 #[derive(Clone, Debug)]
 pub struct SentMessage {
-    /// By whom.
+    /// The sender.
     pub sender: Incarnation,
-    /// To whom, as unicasts; `None`: to all.
+    /// The unicast destinations, or `None` for a multicast.
     pub to: Option<Vec<Uuid>>,
-    /// In order, as opposed to out of band and unreliable.
+    /// Whether the message must be delivered in order. Out-of-band and unreliable messages need not
+    /// be.
     pub ordered: bool,
-    /// Sent again when lost.
+    /// Whether the message is retransmitted when lost.
     pub reliable: bool,
-    /// Flagged `NO_FC`.
+    /// Whether the message has the `NO_FC` flag.
     pub no_fc: bool,
-    /// The sender gets a copy of its multicast.
+    /// Whether the sender receives its own multicast.
     pub loopback: bool,
-    /// Bytes. For objects and composites, an upper bound on the encoding that FRAG2 would cut.
+    /// Size in bytes. For objects and composites, an upper bound on the encoding that FRAG2 would
+    /// fragment.
     pub size: usize,
-    /// Its sender waits until it is acknowledged at this level, at most so long.
+    /// The acknowledgement level and timeout of a synchronous send.
     pub sync: Option<(SyncLevel, Option<Duration>)>,
 }
 
-/// A call of methods that an application made.
+/// An RPC issued by an application.
 #[derive(Clone, Debug)]
-pub struct MadeCall {
-    /// By whom.
+pub struct RpcRecord {
+    /// The caller.
     pub caller: Incarnation,
-    /// Of whom; `None`: of all.
+    /// The targets, or `None` for all members.
     pub to: Option<Vec<Uuid>>,
-    /// Whose answers end it.
+    /// The responses that complete the RPC.
     pub wait: Wait,
-    /// How long it may take.
+    /// The timeout.
     pub within: Duration,
-    /// What it asks for.
-    pub errand: Errand,
-    /// The call that its caller carries out with it.
+    /// The behaviour requested of the handlers.
+    pub behaviour: RpcBehaviour,
+    /// The outer RPC whose handler issued this one.
     pub nested_in: Option<OpId>,
 }
 
-/// What an application answered to a call.
+/// The kind of response that an application gave to an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Given {
-    /// Its value.
+pub enum ResponseKind {
+    /// A return value.
     Value,
     /// An error.
     Error,
-    /// That it has no such method.
+    /// The method does not exist.
     NoSuchMethod,
 }
 
-/// A use of an object that all members share.
+/// An operation on a counter or a lock.
 #[derive(Clone, Debug)]
 pub struct ObjectCall {
-    /// Its name; [`EventKind::Used`] has it again.
+    /// The operation id, repeated in [`EventKind::ObjectOpEnded`].
     pub op: OpId,
-    /// Which object.
+    /// The name of the counter or lock.
     pub object: Arc<str>,
-    /// What is asked of it.
-    pub asked: Asked,
-    /// How long that may take.
+    /// The requested operation.
+    pub request: ObjectRequest,
+    /// The timeout.
     pub within: Duration,
 }
 
-/// What is asked of an object.
+/// The request of an [`ObjectCall`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
-    /// Of a counter.
+pub enum ObjectRequest {
+    /// A counter operation.
     Counter(CounterAction),
-    /// Of a lock: to have it, for so long.
+    /// A lock acquisition.
     Lock {
-        /// From when it is had.
+        /// How long the lock is held once acquired.
         hold: Duration,
     },
 }
 
-/// What happens to the map of an application.
+/// An event of an application's replicated map.
 #[derive(Clone, Debug)]
 pub enum MapFact {
-    /// It begins a change, under this number.
+    /// The application started a change with this id.
     Changes(usize, Change),
-    /// That change has ended.
+    /// The change with this id ended.
     Changed(usize, MapEnd),
-    /// Its copy is the one that goes on in this view.
+    /// The replica is known to be current in this view.
     InStep(ViewId),
-    /// Sampled at rest.
+    /// The replica, sampled at rest.
     Copy(Replica),
 }
 
-/// How a change of a map has ended.
+/// The result of a map change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapEnd {
-    /// With this answer.
+    /// The change was applied and returned this value.
     Done(Value),
-    /// It was not made, and never will be.
+    /// The change was not applied and never will be.
     NotDone,
-    /// It may have been made, or be made later.
+    /// The change may have been applied, or may be applied later.
     Unknown,
 }
 
-/// Something that happened.
+/// A timestamped event in a run.
 #[derive(Clone, Debug)]
 pub struct Fact {
-    /// When.
+    /// The simulated time.
     pub at: Time,
-    /// To whom; `None`: to the network, or to the run as a whole.
-    pub life: Option<Incarnation>,
-    /// What.
-    pub what: EventKind,
+    /// The incarnation concerned, or `None` for the network or the run as a whole.
+    pub incarnation: Option<Incarnation>,
+    /// The event.
+    pub event: EventKind,
 }
 
-/// Kinds of [`Fact`].
+/// The event that a [`Fact`] records.
 #[derive(Clone, Debug)]
 pub enum EventKind {
-    /// The process runs and connects.
+    /// The process started and began to connect.
     Started,
-    /// It was killed, or its machine lost its power.
+    /// The process was killed, or its host lost power.
     Died {
-        /// The machine, not only the process.
+        /// Whether the host lost power.
         power_off: bool,
     },
-    /// It was asked to leave.
-    LeaveAsked,
-    /// Its leave has stopped waiting for these members to get its last messages.
+    /// The application requested to leave.
+    LeaveRequested,
+    /// The leaving member stopped waiting for these members to receive its last messages.
     Undelivered(Vec<Uuid>),
-    /// It has left.
+    /// The member left.
     Left {
-        /// The coordinator let it go.
+        /// Whether the coordinator confirmed the leave.
         confirmed: bool,
     },
-    /// It was frozen (`true`) or goes on.
+    /// The process was paused (`true`) or resumed.
     Frozen(bool),
-    /// It takes so long from an input to its turn.
+    /// The minimum delay between an input and its turn was set to this duration.
     Slowed(Duration),
-    /// It consumes nothing (`Some(0)`), so many bytes a second, or everything at once (`None`).
+    /// The application's consumption rate changed, in bytes per second. `Some(0)` means stopped and
+    /// `None` unlimited.
     Consumes(Option<u64>),
-    /// It could not join.
+    /// The join failed for this reason.
     ConnectFailed(Arc<str>),
-    /// It was excluded and joins anew.
+    /// The member was excluded and is rejoining.
     Rejoining(Arc<str>),
     /// A view was installed.
     View(Arc<View>),
     /// The application sent a message.
     Sent(MessageId),
-    /// The call ended.
+    /// The send completed with this result.
     Resolved(MessageId, OpResult),
     /// The application called `flush` with this timeout.
     Flushes(OpId, Option<Duration>),
-    /// That flush ended.
+    /// The flush completed with this result.
     Flushed(OpId, OpResult),
-    /// From now on the application fails to process what it consumes (`true`), or succeeds again.
+    /// The application began to fail to process the messages it consumes (`true`), or recovered.
     Failing(bool),
-    /// The message waits for credit from these.
+    /// The message is waiting for credit from these members.
     Blocked(Option<MessageId>, Vec<Uuid>),
     /// A message was delivered.
     Delivered {
-        /// Which.
+        /// The message.
         message: MessageId,
-        /// The sender that the stack named.
+        /// The sender, as reported by the stack.
         from: Uuid,
-        /// It came as a multicast.
+        /// Whether the message arrived as a multicast.
         multicast: bool,
     },
-    /// The application called a method: its stack was given the call.
-    Calls(OpId),
-    /// That call ended.
-    CallEnded(OpId, CallEnd),
-    /// The application carried out this call of this member.
-    CarriedOut(OpId, Uuid),
-    /// The application answered this call of this member.
-    AnswersCall(OpId, Uuid, Given),
-    /// Something happened to its map.
+    /// The application submitted an RPC to its stack.
+    RpcStarted(OpId),
+    /// The RPC completed with this result.
+    RpcEnded(OpId, CallEnd),
+    /// The application executed this RPC from this caller.
+    RpcExecuted(OpId, Uuid),
+    /// The application responded to this RPC from this caller.
+    RpcResponded(OpId, Uuid, ResponseKind),
+    /// An event of the replicated map.
     Map(MapFact),
-    /// It was told that what follows in this view is not known to be everywhere.
+    /// The application was notified that the remaining deliveries in this view may not be uniform.
     NotUniform,
-    /// The application uses an object.
-    Uses(ObjectCall),
-    /// That use ended; a lock is had from here on.
-    Used(OpId, UseEnd),
-    /// The application asks for a state, which is to be there or not within this time.
+    /// The application started an operation on a counter or a lock.
+    ObjectOpStarted(ObjectCall),
+    /// The counter or lock operation completed. An acquired lock is held from this point.
+    ObjectOpEnded(OpId, ObjectResult),
+    /// The application requested a state transfer with this timeout.
     FetchesState(OpId, Duration),
-    /// It gives back the lock that it acquired so.
-    GivesBack(OpId),
-    /// It is told that it has lost it.
+    /// The application released the lock that this operation acquired.
+    LockReleased(OpId),
+    /// The application was notified that it lost the lock that this operation acquired.
     LockLost(OpId, LockLoss),
-    /// The application was asked for its state.
+    /// This member requested the application's state.
     StateRequested(Uuid),
-    /// What the application knows is this from now on: the state that it is given.
+    /// The application replaced its state with a transferred one, which contains these messages.
     StateTaken(Arc<[MessageId]>),
-    /// A call for a state ended.
+    /// A state transfer completed with this result.
     StateFetched(OpId, crate::cluster::StateEnded),
-    /// Something was delivered that nobody sent like that.
+    /// A delivered message matches no sent message.
     Garbled {
-        /// The sender that the stack named.
+        /// The sender, as reported by the stack.
         from: Uuid,
-        /// What is wrong.
+        /// A description of the mismatch.
         why: &'static str,
     },
-    /// What the stack says of itself.
+    /// A trace event from the stack.
     Trace(Trace),
     /// The network changed.
     Network(String),
-    /// From here on nothing gets from the first node of each pair to the second; empty: all reach all.
+    /// Connectivity changed. Each pair is a blocked direction (from, to); an empty list means full
+    /// connectivity.
     Split(Arc<[(Host, Host)]>),
-    /// Sampled: accounts of flow control.
+    /// Sample: the flow control accounts.
     Credits(Pool, Vec<CreditAccount>),
-    /// Sampled: windows.
+    /// Sample: the send and receive windows.
     Windows(Vec<WindowGauge>),
-    /// Sampled: bytes delivered to the application and not consumed, by sender.
+    /// Sample: bytes delivered to the application but not consumed, by sender.
     Unread(Vec<(Uuid, u64)>),
-    /// At a purge: members that had not delivered what was purged.
+    /// Messages were purged before some members had delivered them.
     PurgedTooEarly {
-        /// Whose messages.
+        /// The sender of the purged messages.
         of: Uuid,
-        /// Up to here.
+        /// The highest purged seqno.
         upto: i64,
-        /// Who lacks some, and up to where it has them.
+        /// The lagging members, each with its highest delivered seqno.
         behind: Vec<(Uuid, i64)>,
     },
-    /// Sampled: bytes of messages that are not complete yet.
+    /// Sample: bytes of partially reassembled messages.
     Assembling(u64),
-    /// Sampled: connections that are open. At the end of a process, when it says that it is done,
-    /// also whether it still waits for a timer.
+    /// Sample: open connections. When a process reports that it has finished, also whether a timer
+    /// is still armed.
     Handles {
-        /// Connections that it has not closed.
+        /// The number of connections that the process has not closed.
         connections: usize,
-        /// It wants to be woken.
+        /// Whether a timer is armed.
         timer: bool,
     },
-    /// The application was told that this member is about to be excluded, and why.
-    ToldOfSuspect(Uuid),
-    /// Sampled: bytes of a state in parts that the application has not read, and how many may be.
+    /// The application was notified that this member is suspected and about to be excluded.
+    SuspectNotified(Uuid),
+    /// Sample: unread bytes of a chunked state transfer, and their limit.
     StateUnread {
-        /// Bytes.
+        /// The number of unread bytes.
         bytes: u64,
         /// `STATE.window`.
         window: u64,
     },
-    /// Sampled at rest: who is at the other end of each connection of its transport.
+    /// Sample at rest: the peer of each transport connection.
     ConnectedTo(Vec<Incarnation>),
-    /// Sampled at rest: everybody of whom it keeps an address or a window.
-    Knows(Vec<Uuid>),
-    /// Sampled at rest: unfinished joins, leaves, suspicions and merges, and RSVP ids that are in use.
+    /// Sample at rest: the members for which the stack keeps an address or a window.
+    KnownPeers(Vec<Uuid>),
+    /// Sample at rest: unfinished joins, leaves, suspicions and merges, and RSVP ids in use.
     RequestsPending(u64),
-    /// Sampled at rest: sends that were neither admitted nor refused.
+    /// Sample at rest: sends that were neither admitted nor refused.
     TokensOutstanding(u64),
     /// A packet larger than the configured maximum was sent.
     OversizedPacket(usize),
-    /// An unreliable message left a second time for the same destination.
-    SentAgain(MessageId),
-    /// The application has taken the next message from its stream.
+    /// An unreliable message was sent to the same destination a second time.
+    UnreliableRepeated(MessageId),
+    /// The application consumed this message.
     Taken(MessageId),
-    /// Sampled at rest and at the end of a process: numbers that it was asked for and did not have.
-    Unserved(u64),
-    /// Too much happened without time passing.
+    /// Sample at rest and at process exit: seqnos that were requested for retransmission but not
+    /// found.
+    SeqnosNotFound(u64),
+    /// Too many events occurred without simulated time advancing.
     Livelock,
     /// A stack panicked.
     Panicked(String),
@@ -329,27 +333,27 @@ pub enum EventKind {
     Phase(Phase),
 }
 
-/// Phases of a run; oracles promise more in later ones.
+/// The phases of a run. Oracles check stronger properties in later phases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// All faults are over; from here on the group must find together.
+    /// All faults have ended, and the group must converge.
     Healed,
-    /// It had the time for it. Views must agree and stay.
+    /// The convergence period has elapsed. Views must agree and remain stable.
     Converged,
-    /// Everybody sends to everybody and to all.
+    /// Every member sends multicasts, and unicasts to every member.
     FinalRound,
-    /// All of it had time to arrive.
+    /// The messages of the final round have had time to arrive.
     AtRest,
-    /// Nothing more is sent; the wire must be quiet.
+    /// Applications send nothing, and the network must be quiet.
     Quiet,
-    /// That was it; everybody is asked to leave.
+    /// Every member is asked to leave.
     End,
-    /// Everybody had the time to do so.
+    /// Every member has had time to leave.
     Closed,
 }
 
 impl SentMessage {
-    /// Whether `m` is sent it as a unicast.
+    /// Returns whether `m` is a unicast destination of this message.
     #[must_use]
     pub fn names(&self, m: Uuid) -> bool {
         self.to.as_ref().is_some_and(|to| to.contains(&m))
@@ -358,112 +362,113 @@ impl SentMessage {
 
 impl History {
     /// Adds an incarnation.
-    pub fn add_life(&mut self, host: Host, name: String, id: Uuid) -> Incarnation {
-        let life = Incarnation(self.lives.len());
-        self.lives.push(LifeRecord { host, name, id });
-        self.by_identity.insert(id, life);
-        life
+    pub fn add_incarnation(&mut self, host: Host, name: String, id: Uuid) -> Incarnation {
+        let incarnation = Incarnation(self.incarnations.len());
+        self.incarnations.push(IncarnationRecord { host, name, id });
+        self.by_identity.insert(id, incarnation);
+        incarnation
     }
 
-    /// The incarnation with this identity.
+    /// Returns the incarnation with this UUID.
     #[must_use]
-    pub fn life_of(&self, id: Uuid) -> Option<Incarnation> {
+    pub fn incarnation_of(&self, id: Uuid) -> Option<Incarnation> {
         self.by_identity.get(&id).copied()
     }
 
-    /// The identity of an incarnation.
+    /// Returns the UUID of an incarnation.
     #[must_use]
-    pub fn id(&self, life: Incarnation) -> Uuid {
-        self.lives[life.0].id
+    pub fn id(&self, incarnation: Incarnation) -> Uuid {
+        self.incarnations[incarnation.0].id
     }
 
-    /// The name of an incarnation.
+    /// Returns the name of an incarnation.
     #[must_use]
-    pub fn name(&self, life: Incarnation) -> &str {
-        &self.lives[life.0].name
+    pub fn name(&self, incarnation: Incarnation) -> &str {
+        &self.incarnations[incarnation.0].name
     }
 
-    /// The name behind an identity, or its short form.
+    /// Returns the name of the member with this UUID, or the short form of an unknown UUID.
     #[must_use]
     pub fn name_of(&self, id: Uuid) -> String {
-        self.life_of(id).map_or_else(|| id.to_string(), |l| self.name(l).to_owned())
+        self.incarnation_of(id).map_or_else(|| id.to_string(), |l| self.name(l).to_owned())
     }
 
-    /// A message.
+    /// Returns the record of a message.
     #[must_use]
     pub fn message(&self, id: MessageId) -> &SentMessage {
         &self.messages[id.0 as usize]
     }
 
-    /// The most bytes of `sender` that can have bypassed flow control on their way to one member.
+    /// Returns an upper bound on the bytes from `sender` to one member that bypassed flow control.
     #[must_use]
     pub fn no_fc_bytes(&self, sender: Uuid) -> u64 {
         let sent = self.messages.iter().filter(|m| m.no_fc && self.id(m.sender) == sender);
-        // Multicasts and unicasts have an allowance each.
+        // Multicasts and unicasts have separate allowances.
         sent.map(|m| m.size as u64).sum::<u64>().min(2 * NO_FC_ALLOWANCE)
     }
 
-    /// All incarnations.
-    pub fn all_lives(&self) -> impl Iterator<Item = Incarnation> + use<> {
-        (0..self.lives.len()).map(Incarnation)
+    /// Returns all incarnations.
+    pub fn all_incarnations(&self) -> impl Iterator<Item = Incarnation> + use<> {
+        (0..self.incarnations.len()).map(Incarnation)
     }
 
-    /// The facts of one incarnation with their positions.
-    pub fn facts_of(&self, life: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
-        self.facts.of(life)
+    /// Returns the facts of one incarnation, with their positions.
+    pub fn facts_of(&self, incarnation: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
+        self.facts.of(incarnation)
     }
 
-    /// The position at which a phase begins.
+    /// Returns the position at which a phase begins.
     #[must_use]
     pub fn phase(&self, phase: Phase) -> Option<usize> {
         self.facts.phase(phase)
     }
 
-    /// The views of one incarnation with the positions at which they were installed.
+    /// Returns the views of one incarnation, with the positions at which they were installed.
     #[must_use]
-    pub fn views_of(&self, life: Incarnation) -> Vec<(usize, Arc<View>)> {
+    pub fn views_of(&self, incarnation: Incarnation) -> Vec<(usize, Arc<View>)> {
         self.facts
-            .lifecycle_of(life)
-            .filter_map(|(i, f)| match &f.what {
+            .lifecycle_of(incarnation)
+            .filter_map(|(i, f)| match &f.event {
                 EventKind::View(v) => Some((i, v.clone())),
                 _ => None,
             })
             .collect()
     }
 
-    /// Where the incarnation ended (killed, or left), if it did.
+    /// Returns the position at which the incarnation died or left, if it did.
     #[must_use]
-    pub fn end_of(&self, life: Incarnation) -> Option<usize> {
+    pub fn end_of(&self, incarnation: Incarnation) -> Option<usize> {
         self.facts
-            .lifecycle_of(life)
-            .find(|(_, f)| matches!(f.what, EventKind::Died { .. } | EventKind::Left { .. }))
+            .lifecycle_of(incarnation)
+            .find(|(_, f)| matches!(f.event, EventKind::Died { .. } | EventKind::Left { .. }))
             .map(|(i, _)| i)
     }
 
-    /// Where it began to leave: at the application's request, or by itself because its view is not
-    /// primary and `PRIMARY.minority` is `leave`.
+    /// Returns the position at which the incarnation began to leave, either at the application's
+    /// request or because its view is not primary and `PRIMARY.minority` is `leave`.
     #[must_use]
-    pub fn leave_of(&self, life: Incarnation) -> Option<usize> {
+    pub fn leave_of(&self, incarnation: Incarnation) -> Option<usize> {
         let automatic = self.primary.minority == Minority::Leave;
         self.facts
-            .lifecycle_of(life)
-            .find(|(_, f)| match f.what {
-                EventKind::LeaveAsked => true,
+            .lifecycle_of(incarnation)
+            .find(|(_, f)| match f.event {
+                EventKind::LeaveRequested => true,
                 EventKind::Trace(Trace::Membership { state: "leaving" }) => automatic,
                 _ => false,
             })
             .map(|(i, _)| i)
     }
 
-    /// Where it began to leave or ended: what is promised to members ends here.
+    /// Returns the position at which the incarnation was asked to leave, left or died. Guarantees
+    /// to a member end there.
     #[must_use]
-    pub fn departure_of(&self, life: Incarnation) -> Option<usize> {
+    pub fn departure_of(&self, incarnation: Incarnation) -> Option<usize> {
         self.facts
-            .lifecycle_of(life)
+            .lifecycle_of(incarnation)
             .find(|(_, f)| {
                 matches!(
-                    f.what,
-                    EventKind::Died { .. } | EventKind::Left { .. } | EventKind::LeaveAsked
+                    f.event,
+                    EventKind::Died { .. } | EventKind::Left { .. } | EventKind::LeaveRequested
                 )
             })
             .map(|(i, _)| i)

@@ -1,16 +1,19 @@
-//! Whether a history of calls is *linearizable*: whether every call can be given one moment between
-//! its beginning and its end at which it took effect, so that the answers are those of one object
-//! used by one caller at a time (Herlihy and Wing: Linearizability, 1990).
+//! A linearizability checker.
 //!
-//! The search is that of Wing and Gong (1993) with the memory of Lowe (2017): depth first over the
-//! calls that may come next, never twice from the same calls done and the same state. Calls whose
-//! outcome nobody knows (a deadline, a caller that died) may have taken effect at any time after
-//! their beginning, or never. So a way that has used fewer of them to get to the same place is as good as
-//! any that has used more, and of two that ask the same it is enough to try the earlier.
+//! A history is *linearizable* if each operation can be assigned an instant between its invocation
+//! and its response such that the responses match a sequential execution (Herlihy and Wing,
+//! "Linearizability", 1990).
 //!
-//! What the object does is said by a [`Model`]; [`models`] has a counter, a register, a map and a
-//! lock. Objects that do not depend on each other are best checked one by one: a history that is
-//! linearizable for each is so as a whole.
+//! The search is that of Wing and Gong (1993) with the memoization of Lowe (2017). It proceeds
+//! depth-first over the operations that may come next, and never revisits a pair of linearized set
+//! and state. An indeterminate operation (it timed out, or its caller crashed) may take effect at
+//! any time after its invocation, or never. A path that reaches a position with a subset of another
+//! path's indeterminate operations therefore subsumes that path, and of two equal indeterminate
+//! operations only the earlier needs to be tried.
+//!
+//! A [`Model`] gives the sequential specification; [`models`] has a counter, a register, a map and
+//! a lock. Check independent objects separately: a history is linearizable if it is linearizable
+//! for each object.
 
 pub mod models;
 #[cfg(test)]
@@ -20,83 +23,86 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// What an object does when it is used by one caller at a time.
+/// The sequential specification of an object.
 pub trait Model {
-    /// What it holds.
+    /// The object's state.
     type State: Clone + Eq + Hash + Debug;
-    /// What is asked of it.
+    /// An operation on the object.
     type Op: PartialEq + Debug;
-    /// What it answers.
-    type Answer: Debug;
+    /// The response to an operation.
+    type Response: Debug;
 
-    /// What it holds at first.
+    /// Returns the initial state.
     fn initial(&self) -> Self::State;
 
-    /// What it holds after `op`; `None` if `answer` is not what it would answer in `state`. Without
-    /// an answer nobody knows it.
+    /// Returns the state after `op`, or `None` if `op` cannot produce `response` in `state`. A
+    /// `response` of `None` means that the response is unknown.
     fn step(
         &self,
         state: &Self::State,
         op: &Self::Op,
-        answer: Option<&Self::Answer>,
+        response: Option<&Self::Response>,
     ) -> Option<Self::State>;
 }
 
-/// A call: when it began and, if its outcome is known, when it ended and with what. Times are any
-/// numbers that grow; a call that ends at the time at which another begins was not before it.
+/// An operation with its invocation time and, if known, its response.
+///
+/// Times are arbitrary increasing numbers. An operation that ends at the time at which another
+/// begins is concurrent with it.
 #[derive(Clone, Debug)]
-pub struct Call<Op, Answer> {
-    /// What was asked.
+pub struct Call<Op, Response> {
+    /// The operation.
     pub op: Op,
-    /// When.
+    /// The invocation time.
     pub begun: u64,
-    /// When it was answered, and what; `None`: not known whether it took effect.
-    pub ended: Option<(u64, Answer)>,
+    /// The response time and the response, or `None` if it is unknown whether the operation took
+    /// effect.
+    pub ended: Option<(u64, Response)>,
 }
 
-/// What was found.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// A linearization exists.
     Linearizable,
-    /// There is none.
+    /// No linearization exists.
     Not {
-        /// The most calls that could be put in order, and those that could not come next then.
+        /// Describes the longest linearizable prefix and the operations that could not follow it.
         stuck: String,
     },
-    /// The search was given up.
+    /// The search exceeded [`MAX_STEPS`].
     Undecided {
-        /// After so many steps.
+        /// The number of steps taken.
         steps: usize,
     },
 }
 
-/// After so many steps a search is given up: some seconds.
+/// Number of steps after which a search is abandoned. This takes a few seconds.
 pub const MAX_STEPS: usize = 5_000_000;
 
-/// Looks for an order of `calls` that `model` explains.
-pub fn check<M: Model>(model: &M, calls: &[Call<M::Op, M::Answer>]) -> Verdict {
+/// Searches for a linearization of `calls` that satisfies `model`.
+pub fn check<M: Model>(model: &M, calls: &[Call<M::Op, M::Response>]) -> Verdict {
     let mut order: Vec<usize> = (0..calls.len()).collect();
     order.sort_by_key(|i| calls[*i].begun);
-    let calls: Vec<&Call<M::Op, M::Answer>> = order.into_iter().map(|i| &calls[i]).collect();
+    let calls: Vec<&Call<M::Op, M::Response>> = order.into_iter().map(|i| &calls[i]).collect();
     let unknown = (0..calls.len()).filter(|i| calls[*i].ended.is_none()).collect();
     Search { model, calls: &calls, unknown, seen: HashMap::new(), best: (0, String::new()) }.run()
 }
 
 struct Search<'a, M: Model> {
     model: &'a M,
-    /// In the order in which they began.
-    calls: &'a [&'a Call<M::Op, M::Answer>],
-    /// From where it was looked on already: by the answered calls that were done and the state, the sets
-    /// of unanswered ones that were used for it.
+    /// Sorted by invocation time.
+    calls: &'a [&'a Call<M::Op, M::Response>],
+    /// Visited positions. Maps the linearized completed operations and the state to the sets of
+    /// indeterminate operations used to reach them.
     seen: HashMap<(Done, M::State), Vec<Vec<usize>>>,
-    /// The calls whose outcome nobody knows.
+    /// The indeterminate operations.
     unknown: Vec<usize>,
-    /// The most calls that were put in order, and what came next.
+    /// The length and description of the longest prefix found.
     best: (usize, String),
 }
 
-/// Which calls are in the order: all before `first`, and these behind it.
+/// The linearized operations: all indices below `first`, and those in `behind`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Done {
     first: usize,
@@ -134,12 +140,12 @@ impl<M: Model> Search<'_, M> {
                 return Verdict::Linearizable;
             }
             self.note(&done, &state, &next);
-            // The last one is looked at first: the call that ended first should be it.
+            // Push in reverse, so that the operation that ended first is tried first.
             for i in next.into_iter().rev() {
                 steps += 1;
                 let call = self.calls[i];
-                let answer = call.ended.as_ref().map(|(_, a)| a);
-                let Some(after) = self.model.step(&state, &call.op, answer) else { continue };
+                let response = call.ended.as_ref().map(|(_, a)| a);
+                let Some(after) = self.model.step(&state, &call.op, response) else { continue };
                 let following = (done.with(i), after);
                 if self.is_new(&following.0, &following.1) {
                     open.push(following);
@@ -152,21 +158,22 @@ impl<M: Model> Search<'_, M> {
         Verdict::Not { stuck: self.best.1 }
     }
 
-    /// Notes a place; whether no way has led there that used only some of the same unanswered calls.
+    /// Records a position. Returns `false` if an earlier path reached it with a subset of the same
+    /// indeterminate operations.
     fn is_new(&mut self, done: &Done, state: &M::State) -> bool {
         let (used, unused): (Vec<usize>, Vec<usize>) =
             self.unknown.iter().partition(|i| done.contains(**i));
-        let answered = unused.into_iter().fold(done.clone(), |all, i| all.with(i));
-        let ways = self.seen.entry((answered, state.clone())).or_default();
-        let new = !ways.iter().any(|way| way.iter().all(|i| done.contains(*i)));
+        let completed = unused.into_iter().fold(done.clone(), |all, i| all.with(i));
+        let paths = self.seen.entry((completed, state.clone())).or_default();
+        let new = !paths.iter().any(|path| path.iter().all(|i| done.contains(*i)));
         if new {
-            ways.push(used);
+            paths.push(used);
         }
         new
     }
 
-    /// Those that may come next: they are not in, and began before any of the others that are not in
-    /// has ended. Those that ended first come first.
+    /// Returns the operations that may come next, sorted by response time: those not yet linearized
+    /// that began before any other such operation ended.
     fn next(&self, done: &Done) -> Vec<usize> {
         let mut next: Vec<usize> = Vec::new();
         let mut first_end = u64::MAX;
@@ -196,7 +203,8 @@ impl<M: Model> Search<'_, M> {
             return;
         }
         let calls: Vec<_> = next.iter().take(8).map(|i| self.calls[*i]).collect();
-        let words = format!("{} calls in order, then {state:?}; next {calls:?}", done.count());
+        let words =
+            format!("{} operations linearized, then {state:?}; next {calls:?}", done.count());
         self.best = (done.count(), words);
     }
 }

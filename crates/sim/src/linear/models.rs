@@ -1,26 +1,26 @@
-//! Objects that members share, as one caller sees them.
+//! Sequential specifications of the shared objects.
 
 use super::Model;
 use std::collections::BTreeMap;
 
-/// A counter that begins with a value.
+/// A counter with this initial value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counter(pub i64);
 
-/// What is asked of a counter.
+/// A counter operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CounterOp {
-    /// What it is.
+    /// Returns the value.
     Get,
-    /// It becomes this.
+    /// Sets the value.
     Set(i64),
-    /// It grows by this, and answers with what it is then.
+    /// Adds this delta and returns the new value.
     AddAndGet(i64),
-    /// It becomes `update` if it is `expected`, and answers with what it was.
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value.
     CompareAndSwap {
-        /// What it must be.
+        /// The required current value.
         expected: i64,
-        /// What it becomes.
+        /// The new value.
         update: i64,
     },
 }
@@ -28,15 +28,15 @@ pub enum CounterOp {
 impl Model for Counter {
     type State = i64;
     type Op = CounterOp;
-    /// To `Set` any.
-    type Answer = i64;
+    /// The response to `Set` is ignored.
+    type Response = i64;
 
     fn initial(&self) -> i64 {
         self.0
     }
 
-    fn step(&self, state: &i64, op: &CounterOp, answer: Option<&i64>) -> Option<i64> {
-        let (after, says) = match op {
+    fn step(&self, state: &i64, op: &CounterOp, response: Option<&i64>) -> Option<i64> {
+        let (after, model_value) = match op {
             CounterOp::Get => (*state, Some(*state)),
             CounterOp::Set(value) => (*value, None),
             CounterOp::AddAndGet(delta) => {
@@ -47,27 +47,27 @@ impl Model for Counter {
                 (if state == expected { *update } else { *state }, Some(*state))
             }
         };
-        agree(answer, says.as_ref()).then_some(after)
+        agree(response, model_value.as_ref()).then_some(after)
     }
 }
 
-/// A lock, and who has it. Who waits for it is not said: only who got it when.
+/// A lock and its holder. Waiters are not modelled, only acquisitions and releases.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lock;
 
-/// What is asked of a lock. The number names whoever asks, and its hold.
+/// A lock operation. The id identifies the requester and its acquisition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockOp {
-    /// It is had from here on.
+    /// Acquires the lock.
     Acquire(u64),
-    /// It is not had any more; whoever has lost it may say so too.
+    /// Releases the lock. A release by a former holder that has lost the lock has no effect.
     Release(u64),
 }
 
 impl Model for Lock {
     type State = Option<u64>;
     type Op = LockOp;
-    type Answer = ();
+    type Response = ();
 
     fn initial(&self) -> Option<u64> {
         None
@@ -75,42 +75,42 @@ impl Model for Lock {
 
     fn step(&self, state: &Option<u64>, op: &LockOp, _: Option<&()>) -> Option<Option<u64>> {
         match (op, state) {
-            (LockOp::Acquire(who), None) => Some(Some(*who)),
+            (LockOp::Acquire(id), None) => Some(Some(*id)),
             (LockOp::Acquire(_), Some(_)) => None,
-            (LockOp::Release(who), Some(holder)) if who == holder => Some(None),
+            (LockOp::Release(id), Some(holder)) if id == holder => Some(None),
             (LockOp::Release(_), _) => Some(*state),
         }
     }
 }
 
-/// A map. With one key it is a register.
+/// A map. With one key, it is a register.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Map;
 
-/// What is asked of a map.
+/// A map operation. Each returns the key's previous value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapOp {
-    /// What the key has.
+    /// Reads the key.
     Get(String),
-    /// The key has this; answered with what it had.
+    /// Sets the key to this value.
     Put(String, Vec<u8>),
-    /// The key has nothing; answered with what it had.
+    /// Removes the key.
     Remove(String),
-    /// The key has this if it had nothing; answered with what it had.
+    /// Sets the key to this value if it is absent.
     PutIfAbsent(String, Vec<u8>),
-    /// The key has `new` if it had `old`; answered with what it had.
+    /// Sets the key to `new` if its value is `old`.
     Replace {
-        /// Which key.
+        /// The key.
         key: String,
-        /// What it must have.
+        /// The required current value.
         old: Vec<u8>,
-        /// What it has then.
+        /// The new value.
         new: Vec<u8>,
     },
 }
 
 impl MapOp {
-    /// Which key it is about: histories of different keys can be checked one by one.
+    /// Returns the key. The histories of different keys can be checked separately.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -123,19 +123,19 @@ impl MapOp {
     }
 }
 
-/// What a map answers.
+/// The response to a map operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MapAnswer {
-    /// What the key had.
-    Had(Option<Vec<u8>>),
-    /// It was done, and the object does not say what the key had.
+pub enum MapResponse {
+    /// The key's previous value.
+    Previous(Option<Vec<u8>>),
+    /// The operation completed without reporting the previous value.
     Done,
 }
 
 impl Model for Map {
     type State = BTreeMap<String, Vec<u8>>;
     type Op = MapOp;
-    type Answer = MapAnswer;
+    type Response = MapResponse;
 
     fn initial(&self) -> Self::State {
         BTreeMap::new()
@@ -145,21 +145,21 @@ impl Model for Map {
         &self,
         state: &Self::State,
         op: &MapOp,
-        answer: Option<&MapAnswer>,
+        response: Option<&MapResponse>,
     ) -> Option<Self::State> {
-        let had = state.get(op.key()).cloned();
-        match answer {
-            Some(MapAnswer::Had(says)) if *says != had => return None,
-            Some(MapAnswer::Had(_) | MapAnswer::Done) | None => {}
+        let previous = state.get(op.key()).cloned();
+        match response {
+            Some(MapResponse::Previous(model_value)) if *model_value != previous => return None,
+            Some(MapResponse::Previous(_) | MapResponse::Done) | None => {}
         }
         let mut after = state.clone();
         let value = match op {
             MapOp::Get(_) => return Some(after),
             MapOp::Put(_, value) => Some(value),
             MapOp::Remove(_) => None,
-            MapOp::PutIfAbsent(_, value) => Some(had.as_ref().unwrap_or(value)),
-            MapOp::Replace { old, new, .. } if had.as_ref() == Some(old) => Some(new),
-            MapOp::Replace { .. } => had.as_ref(),
+            MapOp::PutIfAbsent(_, value) => Some(previous.as_ref().unwrap_or(value)),
+            MapOp::Replace { old, new, .. } if previous.as_ref() == Some(old) => Some(new),
+            MapOp::Replace { .. } => previous.as_ref(),
         };
         match value {
             Some(value) => after.insert(op.key().to_owned(), value.clone()),
@@ -169,9 +169,9 @@ impl Model for Map {
     }
 }
 
-/// An answer that is not known, or that the object does not determine, fits anything.
-fn agree<T: PartialEq>(answer: Option<&T>, says: Option<&T>) -> bool {
-    match (answer, says) {
+/// Compares two responses. An unknown or unspecified response matches any other.
+fn agree<T: PartialEq>(response: Option<&T>, model_value: Option<&T>) -> bool {
+    match (response, model_value) {
         (Some(a), Some(s)) => a == s,
         (None, _) | (_, None) => true,
     }

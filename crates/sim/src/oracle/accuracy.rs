@@ -1,6 +1,8 @@
-//! A12, and of A14 what a history shows: nobody who is alive is suspected. In a calm run that holds for
-//! everybody and always; in all others for whoever had the time to answer: a suspicion is passed on
-//! after verification only, and an answer withdraws it.
+//! Checks the accuracy of failure detection (A12, and the part of A14 that a history shows).
+//!
+//! In a calm run, no live member may ever be suspected. In other runs this holds for every member
+//! that had time to respond, because a suspicion is passed on only after verification, and a
+//! response withdraws it.
 
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, Span};
@@ -9,12 +11,12 @@ use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Time, Trace, Uuid};
 
-/// A suspicion that was passed to the membership.
+/// A suspicion that was passed to the membership protocol.
 struct Suspicion {
     by: Incarnation,
     of: Uuid,
     at: Time,
-    /// Its place in the history.
+    /// The position in the history.
     position: usize,
 }
 
@@ -22,27 +24,27 @@ struct Suspicion {
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
-    let wrong = suspicions(h).filter(|s| {
+    let unjustified = suspicions(h).filter(|s| {
         if c.calm {
             return tally::violates("A12", ever_died(h, s.of), unannounced_leave(h, s));
         }
         let Some(bounds) = &c.bounds else { return false };
-        let there = |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > s.position);
-        let alive = h.life_of(s.of).filter(there);
-        let hindered = alive.is_some_and(|suspect| !could_answer(s, suspect, &faults, bounds));
+        let is_present = |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > s.position);
+        let alive = h.incarnation_of(s.of).filter(is_present);
+        let hindered = alive.is_some_and(|suspect| !could_respond(s, suspect, &faults, bounds));
         tally::violates("A12", alive.is_none(), hindered.then_some(Limit::UnresponsiveMember))
     });
-    wrong
+    unjustified
         .map(|s| {
             let (by, of) = (h.name(s.by), h.name_of(s.of));
-            let text = format!("{by} suspects {of} at {}, who is alive", s.at);
+            let text = format!("{by} suspected the live member {of} at {}", s.at);
             Violation::new("A12", text)
         })
         .collect()
 }
 
 fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
-    h.facts.iter().enumerate().filter_map(|(position, f)| match (&f.what, f.life) {
+    h.facts.iter().enumerate().filter_map(|(position, f)| match (&f.event, f.incarnation) {
         (EventKind::Trace(Trace::Suspected { member, .. }), Some(by)) => {
             Some(Suspicion { by, of: *member, at: f.at, position })
         }
@@ -51,15 +53,15 @@ fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
 }
 
 fn ever_died(h: &History, member: Uuid) -> bool {
-    h.life_of(member)
-        .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.what, EventKind::Died { .. })))
+    h.incarnation_of(member)
+        .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.event, EventKind::Died { .. })))
 }
 
-/// The limit that applies if the suspect has left, and a fault kept the group from learning of it.
+/// Returns the limit that applies if the suspect has left and a fault hid the leave from the group.
 fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
-    let suspect = h.life_of(s.of)?;
+    let suspect = h.incarnation_of(s.of)?;
     let ended = |l: Incarnation| h.end_of(l).filter(|i| *i < s.position);
-    let EventKind::Left { confirmed } = h.facts[ended(suspect)?].what else { return None };
+    let EventKind::Left { confirmed } = h.facts[ended(suspect)?].event else { return None };
     if !confirmed {
         return Some(Limit::UnconfirmedLeave);
     }
@@ -67,21 +69,24 @@ fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
     let (_, view) = h.views_of(suspect).pop()?;
     // A member can have acted as coordinator only if all members ahead of it have departed.
     let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| i < s.position);
-    let mut coordinators = view.members.iter().filter_map(|m| h.life_of(*m)).take_while(departed);
-    let crashed = |i: usize| i > began && matches!(h.facts[i].what, EventKind::Died { .. });
+    let mut coordinators =
+        view.members.iter().filter_map(|m| h.incarnation_of(*m)).take_while(departed);
+    let crashed = |i: usize| i > began && matches!(h.facts[i].event, EventKind::Died { .. });
     coordinators.any(|l| ended(l).is_some_and(crashed)).then_some(Limit::CrashDuringLeave)
 }
 
-/// Whether nothing was in the way of the suspect while it was asked. It is asked several
-/// times, and each of them would do: the first tenth of the time may be missing.
-fn could_answer(s: &Suspicion, suspect: Incarnation, faults: &Faults, bounds: &Bounds) -> bool {
-    let asked = bounds.verification - bounds.verification / 10;
-    let from = Time(s.at.0.saturating_sub(asked.as_nanos() as u64));
-    let of_them = |f: &Span| f.of == Some(suspect) || f.of == Some(s.by);
+/// Returns whether no fault hindered the suspect while it was being verified.
+///
+/// Verification sends several probes and one response suffices, so a fault in the first tenth of
+/// the period does not count.
+fn could_respond(s: &Suspicion, suspect: Incarnation, faults: &Faults, bounds: &Bounds) -> bool {
+    let period = bounds.verification - bounds.verification / 10;
+    let from = Time(s.at.0.saturating_sub(period.as_nanos() as u64));
+    let affects_pair = |f: &Span| f.of == Some(suspect) || f.of == Some(s.by);
     let hinders = |f: &Span| match f.kind {
         Kind::Split => f.to + bounds.reconnection >= from,
-        Kind::Reset => of_them(f) && f.to + bounds.reconnection >= from,
-        Kind::Frozen | Kind::Slow => of_them(f) && f.to >= from,
+        Kind::Reset => affects_pair(f) && f.to + bounds.reconnection >= from,
+        Kind::Frozen | Kind::Slow => affects_pair(f) && f.to >= from,
         Kind::Death => false,
     };
     !faults.spans().iter().any(|f| f.from <= s.at && hinders(f))
@@ -89,7 +94,7 @@ fn could_answer(s: &Suspicion, suspect: Incarnation, faults: &Faults, bounds: &B
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::history::History;
     use crate::network::Host;
@@ -101,30 +106,30 @@ mod tests {
     }
 
     fn suspected() -> Trace {
-        let why = rgroups_core::Evidence::NobodyListens;
+        let why = rgroups_core::Evidence::NotListening;
         Trace::Suspected { member: id(B), by: id(A), why }
     }
 
     fn suspect(h: &mut History, at: u64) {
-        let what = EventKind::Trace(suspected());
-        push_at(h, Time(at), Some(A), what);
+        let event = EventKind::Trace(suspected());
+        push_at(h, Time(at), Some(A), event);
     }
 
     #[test]
-    fn a_suspected_live_member_breaks_a12() {
+    fn suspected_live_member_violates_a12() {
         let mut h = together();
         push(&mut h, A, EventKind::Trace(suspected()));
         assert_eq!(found(&h, true), ["A12"]);
     }
 
     #[test]
-    fn suspecting_a_leaver_breaks_a12_unless_a_fault_hid_the_leave() {
+    fn suspicion_after_a_visible_leave_violates_a12() {
         let after_leave = |confirmed, crashed: Option<Incarnation>| {
             let mut h = together();
-            push(&mut h, B, EventKind::LeaveAsked);
+            push(&mut h, B, EventKind::LeaveRequested);
             push(&mut h, B, EventKind::Left { confirmed });
-            if let Some(life) = crashed {
-                push(&mut h, life, EventKind::Died { power_off: false });
+            if let Some(incarnation) = crashed {
+                push(&mut h, incarnation, EventKind::Died { power_off: false });
             }
             let survivor = if crashed == Some(A) { C } else { A };
             push(&mut h, survivor, EventKind::Trace(suspected()));
@@ -137,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_could_answer_and_is_suspected_breaks_a12() {
+    fn suspected_responsive_member_violates_a12() {
         let mut h = together();
         push_at(&mut h, Time(10 * SECOND), Some(B), EventKind::Frozen(true));
         push_at(&mut h, Time(20 * SECOND), Some(B), EventKind::Frozen(false));
@@ -146,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_dead_or_frozen_or_out_of_reach_may_be_suspected() {
+    fn dead_paused_or_unreachable_member_may_be_suspected() {
         for fault in [
             (Some(B), EventKind::Died { power_off: true }),
             (Some(B), EventKind::Frozen(true)),

@@ -1,55 +1,56 @@
-//! How long things may take: the bounds that the invariants speak of, from the times of a stack.
+//! The time bounds of the invariants, derived from the timeouts of a stack.
 
 use rgroups_core::Duration;
 
-/// Times of the stack and the network of a run.
+/// The timeouts of the stack and the latency of the network in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// What a packet takes at most, with all that holds it back.
+    /// The maximum one-way latency of a packet, including all delays.
     pub one_way: Duration,
-    /// From the failure of a member to its suspicion, verified: heartbeat interval, timeout of the
-    /// detector, verification.
+    /// The maximum time from a member's failure to its verified suspicion. It covers the heartbeat
+    /// interval, the failure detector's timeout and verification.
     pub detection: Duration,
-    /// At least so long a suspect is asked (VERIFY_SUSPECT2.timeout).
+    /// The minimum time for which a suspect is probed (`VERIFY_SUSPECT2.timeout`).
     pub verification: Duration,
-    /// The longest pause after which a peer is connected to anew.
+    /// The maximum delay before reconnecting to a peer.
     pub reconnection: Duration,
-    /// GMS.view_ack_collection_timeout.
+    /// `GMS.view_ack_collection_timeout`.
     pub view_acks: Duration,
-    /// GMS.join_timeout; discovery waits as long.
+    /// `GMS.join_timeout`, which is also the discovery timeout.
     pub join: Duration,
-    /// MERGE3.max_interval.
+    /// `MERGE3.max_interval`.
     pub merge_interval: Duration,
-    /// GMS.merge_timeout.
+    /// `GMS.merge_timeout`.
     pub merge_timeout: Duration,
-    /// The interval of retransmission, the longer one of multicasts and unicasts.
+    /// The retransmission interval of multicasts or of unicasts, whichever is longer.
     pub retransmission: Duration,
-    /// How long multicasts wait for a view that all install together: three times
-    /// GMS.view_synchrony_timeout; zero without view synchrony.
+    /// The maximum time for which a synchronous view change holds back multicasts: three times
+    /// `GMS.view_synchrony_timeout`, or zero without view synchrony.
     pub view_hold: Duration,
 }
 
 impl Bounds {
-    /// From a failure to the view without the failed member.
+    /// Returns the maximum time from a failure to a view without the failed member.
     #[must_use]
     pub fn view_change(&self) -> Duration {
         self.detection + self.view_acks + self.one_way * 4
     }
 
-    /// From the end of all faults to one view.
+    /// Returns the maximum time from the end of all faults to a single view.
     #[must_use]
     pub fn merge(&self) -> Duration {
         self.merge_interval * 3 + self.merge_timeout + self.view_change()
     }
 
-    /// From the admission of a message to its delivery.
+    /// Returns the maximum time from the admission of a message to its delivery.
     #[must_use]
     pub fn delivery(&self, multicast: bool) -> Duration {
         let hold = if multicast { self.view_hold } else { Duration::ZERO };
         self.retransmission * 10 + self.one_way * 4 + hold
     }
 
-    /// From the start of a process to its first view, where a coordinator answers.
+    /// Returns the maximum time from the start of a process to its first view, provided that a
+    /// coordinator responds.
     #[must_use]
     pub fn joining(&self) -> Duration {
         self.join + self.one_way * 4

@@ -1,5 +1,7 @@
-//! B: convergence. Once all faults are over and the group had its time, everybody alive is in one
-//! view of exactly those, and no protocol is in the middle of anything.
+//! Checks convergence (B).
+//!
+//! Once all faults have ended and the group has had time to recover, the live members share one
+//! view that contains exactly them, and no protocol has work in progress.
 
 use super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -8,40 +10,40 @@ use crate::transcript;
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeSet;
 
-/// Checks A10, B1, B2 and F6 where the run has the phases for it.
+/// Checks A10, A14, B1, B2, E8 and F6, as far as the run has the phases that they need.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     if let Some(converged) = h.phase(Phase::Converged) {
         found.extend(one_view(h, converged));
-        found.extend(no_stuck_mode(h, converged));
+        found.extend(no_transient_state(h, converged));
     }
     for phase in [Phase::Converged, Phase::AtRest, Phase::End] {
-        found.extend(h.phase(phase).into_iter().flat_map(|at| no_ghosts(h, at)));
+        found.extend(h.phase(phase).into_iter().flat_map(|at| no_departed_members(h, at)));
     }
     found.extend(no_requests(h));
-    found.extend(calls_ended(h));
+    found.extend(sends_ended(h));
     if h.phase(Phase::Closed).is_some() {
         found.extend(leaves_ended(h));
     }
     found
 }
 
-/// A14: who was asked to leave has left.
+/// A14: every member that was asked to leave has left.
 fn leaves_ended(h: &History) -> Vec<Violation> {
-    let asked = h.all_lives().filter(|l| h.departure_of(*l).is_some());
-    asked
+    let departing = h.all_incarnations().filter(|l| h.departure_of(*l).is_some());
+    departing
         .filter(|l| tally::violates("A14", h.end_of(*l).is_some(), None))
-        .map(|l| Violation::new("A14", format!("{} never left", h.name(l))))
+        .map(|l| Violation::new("A14", format!("{} never completed its leave", h.name(l))))
         .collect()
 }
 
-/// Who runs, and was not asked to leave, at this position.
+/// Returns the incarnations that are running at `position` and have not been asked to leave.
 #[must_use]
 pub fn alive_at(h: &History, position: usize) -> Vec<Incarnation> {
-    h.all_lives()
+    h.all_incarnations()
         .filter(|l| {
-            let started = h.facts_of(*l).find(|(_, f)| matches!(f.what, EventKind::Started));
+            let started = h.facts_of(*l).find(|(_, f)| matches!(f.event, EventKind::Started));
             started.is_some_and(|(i, _)| i < position)
                 && h.departure_of(*l).is_none_or(|i| i > position)
         })
@@ -54,25 +56,32 @@ fn one_view(h: &History, position: usize) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut first = None;
     ["B1", "B2"].into_iter().for_each(|i| tally::checked(i, alive.len()));
-    for life in alive {
-        let views = h.views_of(life);
+    for incarnation in alive {
+        let views = h.views_of(incarnation);
         let last = views.iter().rev().find(|(i, _)| *i < position).map(|(_, v)| v);
         let Some(v) = last else {
-            found.push(Violation::new("B1", format!("{} is in no view", h.name(life))));
+            found.push(Violation::new(
+                "B1",
+                format!("{} has not installed a view", h.name(incarnation)),
+            ));
             continue;
         };
         let members: BTreeSet<Uuid> = v.members.iter().copied().collect();
         if members != expected {
-            let everybody: Vec<Uuid> = expected.iter().copied().collect();
+            let live_ids: Vec<Uuid> = expected.iter().copied().collect();
             let text = format!(
-                "{} is in {}, but alive are {}",
-                h.name(life),
+                "{} is in {}, but the live members are {}",
+                h.name(incarnation),
                 transcript::view(v, h),
-                transcript::names(&everybody, h)
+                transcript::names(&live_ids, h)
             );
             found.push(Violation::new("B1", text));
         } else if first.get_or_insert(v.id) != &v.id {
-            let text = format!("{} is in another view, {}", h.name(life), transcript::view(v, h));
+            let text = format!(
+                "{} is in a different view, {}",
+                h.name(incarnation),
+                transcript::view(v, h)
+            );
             found.push(Violation::new("B1", text));
         }
     }
@@ -80,59 +89,64 @@ fn one_view(h: &History, position: usize) -> Vec<Violation> {
 }
 
 /// A10: at rest no view contains a process that is not alive.
-fn no_ghosts(h: &History, position: usize) -> Vec<Violation> {
-    let gone = |m: &Uuid| match h.life_of(*m) {
-        Some(life) => h.end_of(life).is_some_and(|end| end < position),
+fn no_departed_members(h: &History, position: usize) -> Vec<Violation> {
+    let has_departed = |m: &Uuid| match h.incarnation_of(*m) {
+        Some(incarnation) => h.end_of(incarnation).is_some_and(|end| end < position),
         None => true,
     };
     let mut found = Vec::new();
-    for life in alive_at(h, position) {
-        let views = h.views_of(life);
+    for incarnation in alive_at(h, position) {
+        let views = h.views_of(incarnation);
         let Some((_, v)) = views.iter().rev().find(|(i, _)| *i < position) else { continue };
         tally::checked("A10", 1);
-        if let Some(ghost) = v.members.iter().find(|m| gone(m)) {
-            let (who, shown) = (h.name(life), transcript::view(v, h));
-            let text = format!("{who} is in {shown}, and {} is gone", h.name_of(*ghost));
+        if let Some(departed) = v.members.iter().find(|m| has_departed(m)) {
+            let (name, shown) = (h.name(incarnation), transcript::view(v, h));
+            let text = format!(
+                "{name} is in {shown}, which contains the departed member {}",
+                h.name_of(*departed)
+            );
             found.push(Violation::new("A10", text));
         }
     }
     found
 }
 
-fn no_stuck_mode(h: &History, position: usize) -> Vec<Violation> {
+fn no_transient_state(h: &History, position: usize) -> Vec<Violation> {
     const TRANSIENT: [&str; 4] = ["joining", "leaving", "merging", "suspended"];
     let mut found = Vec::new();
-    for life in alive_at(h, position) {
-        let state =
-            h.facts_of(life).filter(|(i, _)| *i < position).filter_map(|(_, f)| match f.what {
+    for incarnation in alive_at(h, position) {
+        let state = h.facts_of(incarnation).filter(|(i, _)| *i < position).filter_map(|(_, f)| {
+            match f.event {
                 EventKind::Trace(Trace::Membership { state }) => Some(state),
                 _ => None,
-            });
+            }
+        });
         if let Some(state) = state.last().filter(|s| TRANSIENT.contains(s)) {
-            let text = format!("{} is still {state}", h.name(life));
+            let text = format!("{} is still {state}", h.name(incarnation));
             found.push(Violation::new("B2", text));
         }
     }
     found
 }
 
-/// B2: at rest nobody has anything left to do about the membership.
+/// B2: at rest, no member has a pending membership request.
 fn no_requests(h: &History) -> Vec<Violation> {
-    let pending = h.facts.iter().filter_map(|f| match f.what {
-        EventKind::RequestsPending(n) if n > 0 => Some((f.life?, n)),
+    let pending = h.facts.iter().filter_map(|f| match f.event {
+        EventKind::RequestsPending(n) if n > 0 => Some((f.incarnation?, n)),
         _ => None,
     });
-    let told = |(life, n)| format!("{} is not done with {n} requests", h.name(life));
-    pending.map(|p| Violation::new("B2", told(p))).collect()
+    let describe =
+        |(incarnation, n)| format!("{} has {n} pending requests at rest", h.name(incarnation));
+    pending.map(|p| Violation::new("B2", describe(p))).collect()
 }
 
-/// F6: at rest no call is pending.
-fn calls_ended(h: &History) -> Vec<Violation> {
+/// E8 and F6: at rest, no send is pending.
+fn sends_ended(h: &History) -> Vec<Violation> {
     let Some(rest) = h.phase(Phase::AtRest) else { return Vec::new() };
     let mut open = BTreeSet::new();
     let mut found = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
-        match &f.what {
+        match &f.event {
             EventKind::Sent(m) if i < rest => {
                 tally::checked("E8", 1);
                 open.insert(*m);
@@ -141,8 +155,8 @@ fn calls_ended(h: &History) -> Vec<Violation> {
                 open.remove(m);
             }
             EventKind::TokensOutstanding(n) if tally::violates("F6", *n == 0, None) => {
-                let who = f.life.map_or("-", |l| h.name(l));
-                let text = format!("{n} sends of {who} were neither admitted nor refused");
+                let name = f.incarnation.map_or("-", |l| h.name(l));
+                let text = format!("{n} sends of {name} were neither admitted nor refused");
                 found.push(Violation::new("F6", text));
             }
             _ => {}
@@ -161,18 +175,18 @@ fn calls_ended(h: &History) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
-    fn one_view_of_all_who_live_breaks_nothing() {
+    fn one_view_of_all_live_members_passes() {
         let mut h = together();
         phase(&mut h, Phase::Converged);
         assert!(check(&h).is_empty());
     }
 
     #[test]
-    fn a_split_group_breaks_b1() {
+    fn partitioned_group_violates_b1() {
         let mut h = together();
         install(&mut h, C, 4, C, &[C]);
         phase(&mut h, Phase::Converged);
@@ -180,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ghost_in_the_view_breaks_a10() {
+    fn departed_member_in_view_violates_a10() {
         let mut h = together();
         push(&mut h, C, EventKind::Died { power_off: true });
         phase(&mut h, Phase::Converged);
@@ -188,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_still_merging_breaks_b2() {
+    fn unfinished_merge_violates_b2() {
         let mut h = together();
         push(&mut h, A, EventKind::Trace(Trace::Membership { state: "merging" }));
         phase(&mut h, Phase::Converged);
@@ -196,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_never_done_breaks_b2() {
+    fn pending_request_violates_b2() {
         let mut h = together();
         push(&mut h, A, EventKind::RequestsPending(1));
         assert_eq!(names(&check(&h)), ["B2"]);
     }
 
     #[test]
-    fn a_call_that_never_ends_breaks_e8() {
+    fn pending_send_violates_e8() {
         let mut h = together();
         send(&mut h, A, None);
         h.facts.pop();
@@ -212,15 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn a_leave_that_never_ends_breaks_a14() {
+    fn unfinished_leave_violates_a14() {
         let mut h = together();
-        push(&mut h, A, EventKind::LeaveAsked);
+        push(&mut h, A, EventKind::LeaveRequested);
         phase(&mut h, Phase::Closed);
         assert_eq!(names(&check(&h)), ["A14"]);
     }
 
     #[test]
-    fn an_unresolved_token_breaks_f6() {
+    fn unresolved_token_violates_f6() {
         let mut h = together();
         phase(&mut h, Phase::AtRest);
         push(&mut h, A, EventKind::TokensOutstanding(1));

@@ -1,12 +1,16 @@
-//! J1 and K5: whoever uses a counter hears of it in time, and all uses of a counter are those of one
-//! counter: each took effect at one moment between its beginning and its end, and none that was
-//! answered is lost. Judged where the stack has PRIMARY, whose views form one chain; where a quorum of
-//! processes begins a new chain, counters begin anew, and what comes after is not judged.
+//! Checks counters (J1 and K5).
+//!
+//! Every operation ends in time, and the operations on a counter are linearizable: each takes
+//! effect at one instant between its start and its end, and no acknowledged operation is lost.
+//!
+//! The checks apply to stacks with PRIMARY, whose primary views form one chain. If a quorum of
+//! restarted processes begins a new chain, the counters are reset, and later operations are not
+//! checked for linearizability.
 
 use super::objects::{Availability, Timeouts, not_linearizable};
 use super::{Limit, Violation, primary};
 use crate::connections::Incarnation;
-use crate::history::{Asked, EventKind, History, ObjectCall, UseEnd};
+use crate::history::{EventKind, History, ObjectCall, ObjectRequest, ObjectResult};
 use crate::linear;
 use crate::linear::Call;
 use crate::linear::models::{Counter, CounterOp};
@@ -14,8 +18,8 @@ use rgroups_core::Time;
 use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use std::collections::BTreeMap;
 
-/// A use of a counter.
-struct Use<'a> {
+/// An operation on a counter.
+struct CounterUse<'a> {
     by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,
@@ -30,8 +34,8 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
         return Vec::new();
     }
     let mut found = late(h, &uses);
-    let reset = primary::began_anew(h).map(|at| (at, Limit::QuorumRestart));
-    let mut by_counter: BTreeMap<&str, Vec<&Use<'_>>> = BTreeMap::new();
+    let reset = primary::new_chain_start(h).map(|at| (at, Limit::QuorumRestart));
+    let mut by_counter: BTreeMap<&str, Vec<&CounterUse<'_>>> = BTreeMap::new();
     for u in &uses {
         by_counter.entry(&u.call.object).or_default().push(u);
     }
@@ -43,22 +47,24 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
         });
         found.extend(why.map(|why| Violation::new("K5", format!("counter {counter} {why}"))));
     }
-    found.extend(unanswered(h, members, &uses));
+    found.extend(unavailable(h, members, &uses));
     found
 }
 
-fn uses(h: &History) -> Vec<Use<'_>> {
+fn uses(h: &History) -> Vec<CounterUse<'_>> {
     let mut uses = Vec::new();
-    let mut places = BTreeMap::new();
+    let mut index_by_op = BTreeMap::new();
     for f in &h.facts {
-        match (&f.what, f.life) {
-            (EventKind::Uses(call), Some(by)) if matches!(call.asked, Asked::Counter(_)) => {
-                places.insert(call.op, uses.len());
-                uses.push(Use { by, call, begun: f.at, ended: None });
+        match (&f.event, f.incarnation) {
+            (EventKind::ObjectOpStarted(call), Some(by))
+                if matches!(call.request, ObjectRequest::Counter(_)) =>
+            {
+                index_by_op.insert(call.op, uses.len());
+                uses.push(CounterUse { by, call, begun: f.at, ended: None });
             }
-            (EventKind::Used(op, UseEnd::Counted(how)), _) => {
-                if let Some(i) = places.get(op) {
-                    uses[*i].ended = Some((f.at, how));
+            (EventKind::ObjectOpEnded(op, ObjectResult::Counted(outcome)), _) => {
+                if let Some(i) = index_by_op.get(op) {
+                    uses[*i].ended = Some((f.at, outcome));
                 }
             }
             _ => {}
@@ -67,9 +73,10 @@ fn uses(h: &History) -> Vec<Use<'_>> {
     uses
 }
 
-/// `None`: it certainly did nothing.
-fn as_call(u: &Use<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
-    let Asked::Counter(action) = u.call.asked else { return None };
+/// Converts an operation for the linearizability checker, as it stood at `end`. Returns `None` if
+/// it certainly had no effect.
+fn as_call(u: &CounterUse<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
+    let ObjectRequest::Counter(action) = u.call.request else { return None };
     let op = match action {
         CounterAction::Get => CounterOp::Get,
         CounterAction::Set(value) => CounterOp::Set(value),
@@ -81,17 +88,17 @@ fn as_call(u: &Use<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
     };
     let begun = u.begun.0;
     match u.ended {
-        Some((at, Ok(answer))) if at < end => {
-            Some(Call { op, begun, ended: Some((at.0, *answer)) })
+        Some((at, Ok(returned))) if at < end => {
+            Some(Call { op, begun, ended: Some((at.0, *returned)) })
         }
-        Some((_, Err(why))) if did_nothing(why) => None,
-        // Nobody has seen what was read.
+        Some((_, Err(why))) if had_no_effect(why) => None,
+        // The value that was read was never observed.
         Some(_) | None if op == CounterOp::Get => None,
         Some(_) | None => Some(Call { op, begun, ended: None }),
     }
 }
 
-fn did_nothing(why: &CounterFailure) -> bool {
+fn had_no_effect(why: &CounterFailure) -> bool {
     !matches!(
         why,
         CounterFailure::Closed
@@ -101,22 +108,23 @@ fn did_nothing(why: &CounterFailure) -> bool {
     )
 }
 
-/// J1: no use lasts longer than its time, unless its process does not run.
-fn late(h: &History, uses: &[Use<'_>]) -> Vec<Violation> {
+/// J1: an operation ends by its timeout, unless its process is paused.
+fn late(h: &History, uses: &[CounterUse<'_>]) -> Vec<Violation> {
     let timeouts = Timeouts::of(h);
     let late = uses.iter().filter(|u| {
         timeouts.is_late("J1", u.by, (u.begun, u.ended.map(|(at, _)| at)), u.call.within)
     });
     late.map(|u| {
-        let (who, within) = (h.name(u.by), u.call.within);
-        let text = format!("{who} has used {} for longer than {within:?}", u.call.object);
+        let (name, within) = (h.name(u.by), u.call.within);
+        let text =
+            format!("{name} exceeded the timeout of {within:?} on counter {}", u.call.object);
         Violation::new("J1", text)
     })
     .collect()
 }
 
-/// K5, its other half: when all is well again, a member of the primary view is answered.
-fn unanswered(h: &History, members: u64, uses: &[Use<'_>]) -> Vec<Violation> {
+/// K5, availability: after convergence, the operations of a member of the primary view succeed.
+fn unavailable(h: &History, members: u64, uses: &[CounterUse<'_>]) -> Vec<Violation> {
     let availability = Availability::of(h, members);
     let refused = uses.iter().filter_map(|u| {
         let (_, result) = u.ended?;
@@ -124,7 +132,8 @@ fn unanswered(h: &History, members: u64, uses: &[Use<'_>]) -> Vec<Violation> {
     });
     refused
         .map(|(u, why)| {
-            let text = format!("{} could not use {}: {why:?}", h.name(u.by), u.call.object);
+            let text =
+                format!("{} failed to access counter {}: {why:?}", h.name(u.by), u.call.object);
             Violation::new("K5", text)
         })
         .collect()
@@ -132,29 +141,33 @@ fn unanswered(h: &History, members: u64, uses: &[Use<'_>]) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::history::Phase;
     use rgroups_core::{Duration, OpId, Trace, ViewId};
 
     fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);
-        let call =
-            ObjectCall { op: OpId(n), object: "c".into(), asked: Asked::Counter(action), within };
-        push(h, by, EventKind::Uses(call));
+        let call = ObjectCall {
+            op: OpId(n),
+            object: "c".into(),
+            request: ObjectRequest::Counter(action),
+            within,
+        };
+        push(h, by, EventKind::ObjectOpStarted(call));
     }
 
-    fn end(h: &mut History, by: Incarnation, n: u64, how: Result<i64, CounterFailure>) {
-        push(h, by, EventKind::Used(OpId(n), UseEnd::Counted(how)));
+    fn end(h: &mut History, by: Incarnation, n: u64, outcome: Result<i64, CounterFailure>) {
+        push(h, by, EventKind::ObjectOpEnded(OpId(n), ObjectResult::Counted(outcome)));
     }
 
-    fn add(h: &mut History, by: Incarnation, n: u64, answer: i64) {
+    fn add(h: &mut History, by: Incarnation, n: u64, returned: i64) {
         begin(h, by, n, CounterAction::AddAndGet(1));
-        end(h, by, n, Ok(answer));
+        end(h, by, n, Ok(returned));
     }
 
     #[test]
-    fn an_increment_that_was_answered_and_is_lost_breaks_k5() {
+    fn lost_increment_violates_k5() {
         let mut h = together();
         add(&mut h, A, 1, 1);
         add(&mut h, B, 2, 2);
@@ -164,8 +177,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_may_have_happened_and_what_was_refused_may_not() {
-        for (why, fits) in [
+    fn unknown_increment_may_apply_but_refused_may_not() {
+        for (why, valid) in [
             (CounterFailure::Unknown { asked: id(A) }, true),
             (CounterFailure::TimedOut { asked: Some(id(A)) }, true),
             (CounterFailure::TimedOut { asked: None }, false),
@@ -175,12 +188,12 @@ mod tests {
             begin(&mut h, B, 1, CounterAction::AddAndGet(1));
             end(&mut h, B, 1, Err(why));
             add(&mut h, A, 2, 2);
-            assert_eq!(check(&h, 3).is_empty(), fits);
+            assert_eq!(check(&h, 3).is_empty(), valid);
         }
     }
 
     #[test]
-    fn a_use_that_ends_after_its_time_breaks_j1_unless_its_process_stood_still() {
+    fn late_counter_operation_violates_j1_unless_paused() {
         for frozen in [false, true] {
             let mut h = together();
             begin(&mut h, A, 1, CounterAction::Get);
@@ -188,18 +201,18 @@ mod tests {
                 push(&mut h, A, EventKind::Frozen(true));
             }
             let late = now(&h) + Duration::from_secs(2);
-            let end = EventKind::Used(OpId(1), UseEnd::Counted(Ok(0)));
+            let end = EventKind::ObjectOpEnded(OpId(1), ObjectResult::Counted(Ok(0)));
             push_at(&mut h, late, Some(A), end);
             assert_eq!(names(&check(&h, 3)), if frozen { vec![] } else { vec!["J1"] });
         }
     }
 
     #[test]
-    fn a_member_of_the_primary_view_that_is_not_answered_at_rest_breaks_k5() {
+    fn unavailable_counter_at_rest_violates_k5() {
         for has_majority in [true, false] {
             let mut h = together();
-            for life in [A, C].into_iter().filter(|_| !has_majority) {
-                push(&mut h, life, EventKind::Died { power_off: false });
+            for incarnation in [A, C].into_iter().filter(|_| !has_majority) {
+                push(&mut h, incarnation, EventKind::Died { power_off: false });
             }
             phase(&mut h, Phase::Converged);
             begin(&mut h, B, 1, CounterAction::Get);
@@ -210,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_quorum_begins_anew_counters_do_too() {
+    fn new_primary_chain_resets_counters() {
         let mut h = trio();
         install(&mut h, A, 3, A, &[A]);
         let formed = |n, l| {

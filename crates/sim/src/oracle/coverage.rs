@@ -1,6 +1,7 @@
-//! H5 to H7: what an acknowledgement or a flush says about *earlier* messages.
+//! Checks the guarantees that an acknowledgement or a flush gives for *earlier* messages (H5 to
+//! H7).
 
-use super::validity::Promises;
+use super::validity::Obligations;
 use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
@@ -10,12 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A synchronous send or a flush that ended with an outcome.
-struct Call<'a> {
+struct SyncOp<'a> {
     caller: Incarnation,
     kind: Kind,
     began: usize,
     ended: usize,
-    /// The caller's view when the call began.
+    /// The caller's view when the operation began.
     view: Option<Arc<View>>,
     outcome: &'a SyncOutcome,
 }
@@ -26,13 +27,13 @@ enum Kind {
     Flush(OpId),
 }
 
-/// Positions in the history.
+/// An index of the facts that the checks need, by position in the history.
 #[derive(Default)]
 struct Index<'a> {
-    calls: Vec<Call<'a>>,
-    /// Flushes without an end.
+    sync_ops: Vec<SyncOp<'a>>,
+    /// The flushes that never ended.
     open: BTreeMap<OpId, (Incarnation, usize)>,
-    /// Where the call that sent each message returned.
+    /// The position at which the send of each message returned.
     returned: BTreeMap<MessageId, usize>,
     consumed: BTreeMap<(Incarnation, MessageId), usize>,
     /// The reliable multicasts that each member passed to its application, in order.
@@ -46,36 +47,43 @@ impl<'a> Index<'a> {
         let mut index = Self::default();
         let (mut sent, mut failing) = (BTreeMap::new(), BTreeMap::new());
         for (at, fact) in h.facts.iter().enumerate() {
-            let Some(life) = fact.life else { continue };
-            let mut call = |kind, began, result: &'a OpResult| {
+            let Some(incarnation) = fact.incarnation else { continue };
+            let mut sync_op = |kind, began, result: &'a OpResult| {
                 if let (Some(began), OpResult::Synced(outcome)) = (began, result) {
-                    let views = h.views_of(life).into_iter().take_while(|(i, _)| *i < began);
+                    let views = h.views_of(incarnation).into_iter().take_while(|(i, _)| *i < began);
                     let view = views.last().map(|(_, view)| view);
-                    index.calls.push(Call { caller: life, kind, began, ended: at, view, outcome });
+                    index.sync_ops.push(SyncOp {
+                        caller: incarnation,
+                        kind,
+                        began,
+                        ended: at,
+                        view,
+                        outcome,
+                    });
                 }
             };
-            match &fact.what {
+            match &fact.event {
                 EventKind::Sent(m) => drop(sent.insert(*m, at)),
                 EventKind::Resolved(m, result) => {
                     if let Some((level, _)) = sent.get(m).and_then(|_| h.message(*m).sync) {
-                        call(Kind::Send(*m, level), sent.get(m).copied(), result);
+                        sync_op(Kind::Send(*m, level), sent.get(m).copied(), result);
                     }
                     index.returned.insert(*m, at);
                 }
-                EventKind::Flushes(op, _) => drop(index.open.insert(*op, (life, at))),
+                EventKind::Flushes(op, _) => drop(index.open.insert(*op, (incarnation, at))),
                 EventKind::Flushed(op, result) => {
-                    call(Kind::Flush(*op), index.open.remove(op).map(|(_, at)| at), result);
+                    sync_op(Kind::Flush(*op), index.open.remove(op).map(|(_, at)| at), result);
                 }
                 EventKind::Delivered { message, multicast: true, .. }
                     if h.message(*message).reliable =>
                 {
-                    index.delivered.entry(life).or_default().push((at, *message));
+                    index.delivered.entry(incarnation).or_default().push((at, *message));
                 }
-                EventKind::Failing(on) => drop(failing.insert(life, *on)),
+                EventKind::Failing(on) => drop(failing.insert(incarnation, *on)),
                 EventKind::Taken(m) => {
-                    index.consumed.entry((life, *m)).or_insert(at);
-                    if failing.get(&life) == Some(&true) && h.message(*m).reliable {
-                        index.failures.push((life, *m, at));
+                    index.consumed.entry((incarnation, *m)).or_insert(at);
+                    if failing.get(&incarnation) == Some(&true) && h.message(*m).reliable {
+                        index.failures.push((incarnation, *m, at));
                     }
                 }
                 _ => {}
@@ -84,38 +92,40 @@ impl<'a> Index<'a> {
         index
     }
 
-    /// Whether the answer of `member` to `call` stands for `m` too.
-    fn covers(&self, h: &History, call: &Call<'_>, m: MessageId, member: Incarnation) -> bool {
+    /// Returns whether the acknowledgement of `sync_op` by `member` also covers `m`.
+    fn covers(&self, h: &History, sync_op: &SyncOp<'_>, m: MessageId, member: Incarnation) -> bool {
         let sent = h.message(m);
-        match call.kind {
+        match sync_op.kind {
             Kind::Send(_, SyncLevel::OnReceive) => false,
             Kind::Send(own, _) => {
                 let same_stream = sent.to.is_none() == h.message(own).to.is_none();
-                sent.sender == call.caller && m < own && same_stream && member != call.caller
+                sent.sender == sync_op.caller && m < own && same_stream && member != sync_op.caller
             }
             Kind::Flush(_) => {
-                let of_member = call.view.as_ref().is_some_and(|v| v.contains(h.id(sent.sender)));
-                let returned = self.returned.get(&m).is_some_and(|at| *at < call.began);
+                let of_member =
+                    sync_op.view.as_ref().is_some_and(|v| v.contains(h.id(sent.sender)));
+                let returned = self.returned.get(&m).is_some_and(|at| *at < sync_op.began);
                 sent.to.is_none() && of_member && returned
             }
         }
     }
 }
 
-impl Call<'_> {
+impl SyncOp<'_> {
     fn violation(&self, h: &History, invariant: &'static str, why: &str) -> Violation {
-        let what = match self.kind {
+        let operation = match self.kind {
             Kind::Send(m, _) => format!("#{}", m.0),
             Kind::Flush(op) => format!("flush {}", op.0 as u32),
         };
-        Violation::new(invariant, format!("{what} of {}: {why}", h.name(self.caller)))
+        Violation::new(invariant, format!("{operation} of {}: {why}", h.name(self.caller)))
     }
 
     fn acknowledged(&self, h: &History) -> impl Iterator<Item = Incarnation> {
-        self.outcome.acknowledged.iter().filter_map(|m| h.life_of(*m))
+        self.outcome.acknowledged.iter().filter_map(|m| h.incarnation_of(*m))
     }
 
-    /// Whether an answer of `member` says that its application has consumed the messages.
+    /// Returns whether an acknowledgement by `member` means that its application has consumed the
+    /// messages.
     fn awaits_consumption(&self, member: Incarnation) -> bool {
         member != self.caller
             && !matches!(self.kind, Kind::Send(_, level) if level != SyncLevel::OnDeliver)
@@ -123,22 +133,22 @@ impl Call<'_> {
 }
 
 /// Checks H5 to H7.
-pub(super) fn check(h: &History, promises: &Promises<'_>) -> Vec<Violation> {
+pub(super) fn check(h: &History, obligations: &Obligations<'_>) -> Vec<Violation> {
     let index = Index::of(h);
     let mut found = Vec::new();
-    for call in &index.calls {
-        found.extend(has_earlier_messages(h, &index, promises, call));
-        found.extend(has_drained_queue(h, &index, promises, call));
-        found.extend(reports_failures(h, &index, call));
+    for sync_op in &index.sync_ops {
+        found.extend(has_earlier_messages(h, &index, obligations, sync_op));
+        found.extend(has_drained_queue(h, &index, obligations, sync_op));
+        found.extend(reports_failures(h, &index, sync_op));
     }
     if let Some(rest) = h.phase(Phase::AtRest) {
-        for (op, (life, _)) in index.open.iter().filter(|(_, (_, began))| *began < rest) {
-            if h.departure_of(*life).is_none_or(|at| at > rest) {
-                let text = format!("flush {} of {} never ended", op.0 as u32, h.name(*life));
+        for (op, (incarnation, _)) in index.open.iter().filter(|(_, (_, began))| *began < rest) {
+            if h.departure_of(*incarnation).is_none_or(|at| at > rest) {
+                let text = format!("flush {} of {} never ended", op.0 as u32, h.name(*incarnation));
                 found.push(Violation::new("H7", text));
             }
         }
-        let flushes = index.calls.iter().filter(|c| matches!(c.kind, Kind::Flush(_)));
+        let flushes = index.sync_ops.iter().filter(|c| matches!(c.kind, Kind::Flush(_)));
         tally::checked("H7", flushes.count() + index.open.len());
     }
     found
@@ -148,31 +158,32 @@ pub(super) fn check(h: &History, promises: &Promises<'_>) -> Vec<Violation> {
 fn has_earlier_messages(
     h: &History,
     index: &Index<'_>,
-    promises: &Promises<'_>,
-    call: &Call<'_>,
+    obligations: &Obligations<'_>,
+    sync_op: &SyncOp<'_>,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
-    for member in call.acknowledged(h) {
-        for (m, accepted) in promises.accepted {
-            let addressed = || promises.addressees(*m, *accepted).any(|to| to == member);
-            if *accepted > call.ended || !index.covers(h, call, *m, member) || !addressed() {
+    for member in sync_op.acknowledged(h) {
+        for (m, accepted) in obligations.accepted {
+            let addressed = || obligations.addressees(*m, *accepted).any(|to| to == member);
+            if *accepted > sync_op.ended || !index.covers(h, sync_op, *m, member) || !addressed() {
                 continue;
             }
-            let consumed = index.consumed.get(&(member, *m)).is_some_and(|at| *at < call.ended);
-            let consumes = call.awaits_consumption(member);
+            let consumed = index.consumed.get(&(member, *m)).is_some_and(|at| *at < sync_op.ended);
+            let consumes = sync_op.awaits_consumption(member);
             let has = match consumes {
-                true => consumed || promises.transfers.covers(member, *m, call.ended),
-                false => promises.has(member, *m, call.ended),
+                true => consumed || obligations.transfers.covers(member, *m, sync_op.ended),
+                false => obligations.has(member, *m, sync_op.ended),
             };
-            let held = !consumes && promises.transfers.is_fetching(member, *accepted..call.ended);
+            let held =
+                !consumes && obligations.transfers.is_fetching(member, *accepted..sync_op.ended);
             // A flush does not wait for the messages of a member that has left the caller's view.
-            let limit = promises
-                .limit(*m, member, *accepted, call.ended)
-                .or_else(|| promises.limit(*m, call.caller, *accepted, call.ended))
+            let limit = obligations
+                .limit(*m, member, *accepted, sync_op.ended)
+                .or_else(|| obligations.limit(*m, sync_op.caller, *accepted, sync_op.ended))
                 .or(held.then_some(Limit::HeldBackByState));
             if tally::violates("H5", has, limit) {
                 let why = format!("{} acknowledged without the earlier #{}", h.name(member), m.0);
-                found.push(call.violation(h, "H5", &why));
+                found.push(sync_op.violation(h, "H5", &why));
             }
         }
     }
@@ -184,63 +195,69 @@ fn has_earlier_messages(
 fn has_drained_queue(
     h: &History,
     index: &Index<'_>,
-    promises: &Promises<'_>,
-    call: &Call<'_>,
+    obligations: &Obligations<'_>,
+    sync_op: &SyncOp<'_>,
 ) -> Option<Violation> {
-    let Kind::Flush(_) = call.kind else { return None };
-    call.acknowledged(h).filter(|member| call.awaits_consumption(*member)).find_map(|member| {
-        let queued = index.delivered.get(&member)?.iter().take_while(|(at, _)| *at < call.began);
-        let (_, m) = queued.into_iter().find(|(_, m)| {
-            let consumed = index.consumed.get(&(member, *m)).is_some_and(|at| *at < call.ended);
-            let has = consumed || promises.transfers.covers(member, *m, call.ended);
-            tally::violates("H5", has, None)
-        })?;
-        let why = format!("{} acknowledged with #{} in its queue", h.name(member), m.0);
-        Some(call.violation(h, "H5", &why))
-    })
+    let Kind::Flush(_) = sync_op.kind else { return None };
+    sync_op.acknowledged(h).filter(|member| sync_op.awaits_consumption(*member)).find_map(
+        |member| {
+            let queued =
+                index.delivered.get(&member)?.iter().take_while(|(at, _)| *at < sync_op.began);
+            let (_, m) = queued.into_iter().find(|(_, m)| {
+                let consumed =
+                    index.consumed.get(&(member, *m)).is_some_and(|at| *at < sync_op.ended);
+                let has = consumed || obligations.transfers.covers(member, *m, sync_op.ended);
+                tally::violates("H5", has, None)
+            })?;
+            let why = format!("{} acknowledged with #{} in its queue", h.name(member), m.0);
+            Some(sync_op.violation(h, "H5", &why))
+        },
+    )
 }
 
-/// H6: a member that failed to process a covered message is not acknowledged, unless another call
-/// of the same kind has reported a failure of it since, or may still do so.
-fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Violation> {
-    let is_flush = |c: &Call<'_>| matches!(c.kind, Kind::Flush(_));
+/// H6: a member that failed to process a covered message is not listed as having acknowledged,
+/// unless another operation of the same kind has reported a failure of that member since, or may
+/// still do so.
+fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec<Violation> {
+    let is_flush = |c: &SyncOp<'_>| matches!(c.kind, Kind::Flush(_));
     let mut found = Vec::new();
-    for (member, m, at) in index.failures.iter().filter(|(_, _, at)| *at < call.ended) {
-        let own = matches!(call.kind, Kind::Send(own, _) if own == *m);
-        let covered = own || index.covers(h, call, *m, *member);
-        let named = call.acknowledged(h).any(|l| l == *member)
-            || call.outcome.failed.contains(&h.id(*member));
-        if !covered || !named || !call.awaits_consumption(*member) {
+    for (member, m, at) in index.failures.iter().filter(|(_, _, at)| *at < sync_op.ended) {
+        let own = matches!(sync_op.kind, Kind::Send(own, _) if own == *m);
+        let covered = own || index.covers(h, sync_op, *m, *member);
+        let named = sync_op.acknowledged(h).any(|l| l == *member)
+            || sync_op.outcome.failed.contains(&h.id(*member));
+        if !covered || !named || !sync_op.awaits_consumption(*member) {
             continue;
         }
-        let reports = |c: &&Call<'_>| c.ended > *at && c.outcome.failed.contains(&h.id(*member));
-        let mut others = index.calls.iter().filter(|c| c.caller == call.caller).filter(reports);
-        let reported = others.any(|c| is_flush(c) == is_flush(call) && c.began <= call.ended);
-        // Views that separate the two reset what either remembers of the other.
-        let (caller, failed) = (h.id(call.caller), h.id(*member));
+        let reports = |c: &&SyncOp<'_>| c.ended > *at && c.outcome.failed.contains(&h.id(*member));
+        let mut others =
+            index.sync_ops.iter().filter(|c| c.caller == sync_op.caller).filter(reports);
+        let reported = others.any(|c| is_flush(c) == is_flush(sync_op) && c.began <= sync_op.ended);
+        // A view that separates the two members resets the state that each keeps for the other.
+        let (caller, failed) = (h.id(sync_op.caller), h.id(*member));
         let separated = |of: Incarnation, other| {
             let views = h.views_of(of);
             let first = views.partition_point(|(i, _)| i < at).saturating_sub(1);
-            let mut during = views[first..].iter().take_while(|(i, _)| *i < call.ended);
+            let mut during = views[first..].iter().take_while(|(i, _)| *i < sync_op.ended);
             during.any(|(_, v)| !v.contains(other) || v.reunites(caller, failed))
         };
         // An earlier send holds the report, and its caller crashed before it returned.
         let held = |own: MessageId| {
             let is_open = |k: &MessageId| !index.returned.contains_key(k);
             (m.0..own.0).map(MessageId).filter(is_open).map(|k| h.message(k)).any(|k| {
-                k.sender == call.caller && matches!(k.sync, Some((SyncLevel::OnDeliver, _)))
+                k.sender == sync_op.caller && matches!(k.sync, Some((SyncLevel::OnDeliver, _)))
             })
         };
         let crashed = h
-            .end_of(call.caller)
-            .is_some_and(|end| matches!(h.facts[end].what, EventKind::Died { .. }));
-        let lost = crashed && matches!(call.kind, Kind::Send(own, _) if held(own));
-        let limit = (separated(call.caller, failed) || separated(*member, caller))
+            .end_of(sync_op.caller)
+            .is_some_and(|end| matches!(h.facts[end].event, EventKind::Died { .. }));
+        let lost = crashed && matches!(sync_op.kind, Kind::Send(own, _) if held(own));
+        let limit = (separated(sync_op.caller, failed) || separated(*member, caller))
             .then_some(Limit::SeparatedMembers)
             .or(lost.then_some(Limit::CrashedSender));
         if tally::violates("H6", reported, limit) {
-            let why = format!("{} acknowledged although it failed #{}", h.name(*member), m.0);
-            found.push(call.violation(h, "H6", &why));
+            let why = format!("{} acknowledged but failed to process #{}", h.name(*member), m.0);
+            found.push(sync_op.violation(h, "H6", &why));
         }
     }
     found
@@ -248,7 +265,7 @@ fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Viol
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use rgroups_core::stack::app::SyncEnd;
 
@@ -272,7 +289,8 @@ mod tests {
         })
     }
 
-    /// A multicasts, B does `consume` with it, and then B acknowledges a flush or a later message.
+    /// A multicasts a message, `consume` processes it at B, and B then acknowledges a flush or a
+    /// later message.
     fn after(flush: bool, consume: impl Fn(&mut History, MessageId)) -> Vec<&'static str> {
         let mut h = together();
         let earlier = send(&mut h, A, None);
@@ -290,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_without_an_earlier_message_breaks_h5() {
+    fn ack_without_earlier_message_violates_h5() {
         for flush in [false, true] {
             assert_eq!(after(flush, |h, m| push(h, B, EventKind::Taken(m))), [""; 0]);
             assert_eq!(after(flush, |_, _| {}), ["H5"]);
@@ -298,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_over_an_unreported_failure_breaks_h6() {
+    fn ack_hiding_a_failure_violates_h6() {
         let fail = |h: &mut History, m| {
             push(h, B, EventKind::Failing(true));
             push(h, B, EventKind::Taken(m));
@@ -307,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_that_never_ends_breaks_h7() {
+    fn unfinished_flush_violates_h7() {
         let mut h = together();
         push(&mut h, A, EventKind::Flushes(FLUSH, None));
         phase(&mut h, Phase::AtRest);

@@ -1,11 +1,12 @@
-//! C: reliable delivery. Exactly once, in order, without gaps, between members that stay together.
+//! Checks reliable delivery (C): exactly once, in order and without gaps, between members that stay
+//! in a common view.
 //!
-//! C10 says that callbacks for ordered messages of one sender do not overlap. There are no callbacks
-//! here: an application takes its messages from one stream, one after the other. What is left of it,
-//! and checked, is that they are taken in the order in which they were delivered.
+//! C10 requires that callbacks for the ordered messages of one sender do not overlap. Simulated
+//! applications have no callbacks and take their messages from one stream, so the oracle checks
+//! that they take them in delivery order.
 
 use super::transfers::{Views, in_stack_order};
-use super::validity::Promises;
+use super::validity::Obligations;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
@@ -13,36 +14,37 @@ use rgroups_core::{OpResult, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Checks C1 to C10. That something is never delivered is seen in the phase
-/// [`AtRest`](crate::history::Phase::AtRest) only: before it, a message may still be under way.
+/// Checks C1 to C10. A message counts as never delivered only in the phase
+/// [`AtRest`](crate::history::Phase::AtRest), because it may still be in flight before then.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
-    for course in &courses(h) {
-        found.extend(integrity(h, course));
-        found.extend(fifo(h, course));
-        found.extend(from_members_only(h, course));
-        found.extend(unreliable_once(h, course, c));
-        found.extend(one_at_a_time(h, course));
+    for log in &member_logs(h) {
+        found.extend(integrity(h, log));
+        found.extend(fifo(h, log));
+        found.extend(from_members_only(h, log));
+        found.extend(unreliable_once(h, log, c));
+        found.extend(one_at_a_time(h, log));
     }
-    found.extend(sent_again(h));
-    // Who is owed a message depends on the views of the stacks, whatever the applications have seen.
+    found.extend(never_retransmitted(h));
+    // The addressees of a message depend on the views that the stacks installed, not on those that
+    // the applications have seen.
     let h = &in_stack_order(h, Views::Installed);
-    let (lives, accepted) = (courses(h), accepted(h));
-    let promises = Promises::new(h, &lives, &accepted, c);
-    found.extend(lives.iter().flat_map(|course| no_gap(h, course, &promises)));
-    found.extend(promises.check(c));
-    found.extend(super::coverage::check(h, &promises));
+    let (logs, accepted) = (member_logs(h), accepted(h));
+    let obligations = Obligations::new(h, &logs, &accepted, c);
+    found.extend(logs.iter().flat_map(|log| no_gap(h, log, &obligations)));
+    found.extend(obligations.check(c));
+    found.extend(super::coverage::check(h, &obligations));
     found
 }
 
-fn courses(h: &History) -> Vec<Course> {
-    h.all_lives().map(|l| Course::of(h, l)).collect()
+fn member_logs(h: &History) -> Vec<MemberLog> {
+    h.all_incarnations().map(|l| MemberLog::of(h, l)).collect()
 }
 
-/// What one incarnation saw.
-pub(super) struct Course {
-    pub(super) life: Incarnation,
+/// The views and deliveries of one incarnation.
+pub(super) struct MemberLog {
+    pub(super) incarnation: Incarnation,
     pub(super) id: Uuid,
     views: Vec<(usize, Arc<View>)>,
     pub(super) deliveries: Vec<Delivered>,
@@ -55,15 +57,20 @@ pub(super) struct Delivered {
     multicast: bool,
 }
 
-impl Course {
-    fn of(h: &History, life: Incarnation) -> Self {
-        let deliveries = h.facts_of(life).filter_map(|(at, f)| match f.what {
+impl MemberLog {
+    fn of(h: &History, incarnation: Incarnation) -> Self {
+        let deliveries = h.facts_of(incarnation).filter_map(|(at, f)| match f.event {
             EventKind::Delivered { message, from, multicast } => {
                 Some(Delivered { at, message, from, multicast })
             }
             _ => None,
         });
-        Course { life, id: h.id(life), views: h.views_of(life), deliveries: deliveries.collect() }
+        MemberLog {
+            incarnation,
+            id: h.id(incarnation),
+            views: h.views_of(incarnation),
+            deliveries: deliveries.collect(),
+        }
     }
 
     pub(super) fn view_at(&self, position: usize) -> Option<&Arc<View>> {
@@ -71,7 +78,7 @@ impl Course {
         after.checked_sub(1).map(|i| &self.views[i].1)
     }
 
-    /// The view that was installed before this one.
+    /// Returns the view that was installed before view `id`.
     pub(super) fn view_before(&self, id: ViewId) -> Option<ViewId> {
         let at = self.views.iter().position(|(_, v)| v.id == id)?;
         self.views.get(at.checked_sub(1)?).map(|(_, v)| v.id)
@@ -83,25 +90,26 @@ impl Course {
         &self.views[first..end.max(first)]
     }
 
-    /// How many views were installed before this position.
+    /// Returns the number of views installed before `position`.
     pub(super) fn views_before(&self, position: usize) -> usize {
         self.views.partition_point(|(i, _)| *i < position)
     }
 
-    /// Whether `other` was in the view all the time, and no merge came in between.
+    /// Returns whether `other` was in every view from position `from` to `to`, with no merge in
+    /// between.
     pub(super) fn one_epoch(&self, other: Uuid, from: usize, to: usize) -> bool {
         self.view_at(from).is_some_and(|v| v.contains(other))
             && self.views_between(from, to).iter().all(|(_, v)| v.contains(other) && !v.is_merge())
     }
 }
 
-/// Messages that flow control admitted, and where. The call of a synchronous send ends later, so of
-/// those only the beginning is known.
+/// Returns the messages that flow control admitted, with the position of each admission. A
+/// synchronous send returns later than its admission, so the position of its start is used instead.
 fn accepted(h: &History) -> BTreeMap<MessageId, usize> {
     let mut sent = BTreeMap::new();
     let mut accepted = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
-        match &f.what {
+        match &f.event {
             EventKind::Sent(m) => {
                 sent.insert(*m, i);
             }
@@ -128,130 +136,146 @@ pub(super) fn violation(
     Violation::new(invariant, format!("#{} of {sender} at {}: {why}", m.0, h.name(at)))
 }
 
-/// C1: what is delivered was sent like that, and is delivered once, also across an exclusion.
-fn integrity(h: &History, course: &Course) -> Vec<Violation> {
+/// C1: a delivered message is exactly as it was sent, and is delivered only once, even across an
+/// exclusion.
+fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut found = Vec::new();
-    for (_, f) in h.facts_of(course.life) {
-        if let EventKind::Garbled { from, why } = &f.what {
-            let text = format!("{} got from {}: {why}", h.name(course.life), h.name_of(*from));
+    for (_, f) in h.facts_of(log.incarnation) {
+        if let EventKind::Garbled { from, why } = &f.event {
+            let text = format!(
+                "{} received a corrupt message from {}: {why}",
+                h.name(log.incarnation),
+                h.name_of(*from)
+            );
             found.push(Violation::new("C1", text));
         }
     }
     let mut seen = BTreeSet::new();
-    tally::checked("C1", course.deliveries.len());
-    for d in &course.deliveries {
+    tally::checked("C1", log.deliveries.len());
+    for d in &log.deliveries {
         let sent = h.message(d.message);
-        let mut wrong = |why| found.push(violation(h, "C1", course.life, d.message, why));
+        let mut report = |why| found.push(violation(h, "C1", log.incarnation, d.message, why));
         if h.id(sent.sender) != d.from {
-            wrong("delivered under another sender's name");
+            report("delivered with the wrong sender");
         }
-        if d.multicast != sent.to.is_none() || sent.to.is_some() && !sent.names(course.id) {
-            wrong("delivered to the wrong destination");
+        if d.multicast != sent.to.is_none() || sent.to.is_some() && !sent.names(log.id) {
+            report("delivered to the wrong destination");
         }
-        if sent.sender == course.life && sent.to.is_none() && !sent.loopback {
-            wrong("delivered to its sender, who did not want it");
+        if sent.sender == log.incarnation && sent.to.is_none() && !sent.loopback {
+            report("delivered to its sender although loopback is off");
         }
         if sent.reliable && !seen.insert(d.message) {
-            wrong("delivered twice");
+            report("delivered twice");
         }
     }
     found
 }
 
-/// C2: ordered messages of one sender to one kind of destination arrive in the order of sending.
-fn fifo(h: &History, course: &Course) -> Vec<Violation> {
+/// C2: the ordered multicasts of one sender, and its ordered unicasts, are each delivered in FIFO
+/// order.
+fn fifo(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
     let mut found = Vec::new();
-    for d in course.deliveries.iter().filter(|d| h.message(d.message).ordered) {
+    for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         if let Some(before) = last.insert((d.from, d.multicast), d)
             && tally::violates("C2", before.message <= d.message, None)
         {
             let why = format!("delivered after #{}", before.message.0);
-            found.push(violation(h, "C2", course.life, d.message, &why));
+            found.push(violation(h, "C2", log.incarnation, d.message, &why));
         }
     }
     found
 }
 
 /// C4: only messages of members of the current view are delivered.
-fn from_members_only(h: &History, course: &Course) -> Vec<Violation> {
-    tally::checked("C4", course.deliveries.len());
-    let strangers = course
-        .deliveries
-        .iter()
-        .filter(|d| !course.view_at(d.at).is_some_and(|v| v.contains(d.from)));
-    strangers
-        .map(|d| violation(h, "C4", course.life, d.message, "its sender is not in the view"))
+fn from_members_only(h: &History, log: &MemberLog) -> Vec<Violation> {
+    tally::checked("C4", log.deliveries.len());
+    let from_non_members =
+        log.deliveries.iter().filter(|d| !log.view_at(d.at).is_some_and(|v| v.contains(d.from)));
+    from_non_members
+        .map(|d| violation(h, "C4", log.incarnation, d.message, "its sender is not in the view"))
         .collect()
 }
 
-/// C3: between two delivered messages of one epoch nothing is missing that was sent in that epoch.
-fn no_gap(h: &History, course: &Course, promises: &Promises<'_>) -> Vec<Violation> {
+/// C3: between two messages delivered in one epoch, no message sent in that epoch is missing.
+fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Violation> {
     let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
     let mut found = Vec::new();
-    for d in course.deliveries.iter().filter(|d| h.message(d.message).ordered) {
+    for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         let Some(before) = last.insert((d.from, d.multicast), d) else { continue };
-        let separated = !course.one_epoch(d.from, before.at, d.at);
+        let separated = !log.one_epoch(d.from, before.at, d.at);
         tally::checked("C3", usize::from(!separated));
         let missing = (before.message.0 + 1..d.message.0).map(MessageId).find(|m| {
             let sent = h.message(*m);
             sent.ordered
                 && h.id(sent.sender) == d.from
-                && if d.multicast { sent.to.is_none() } else { sent.names(course.id) }
-                && (sent.sender != course.life || sent.loopback || sent.to.is_some())
-                && promises.accepted.get(m).is_some_and(|at| {
+                && if d.multicast { sent.to.is_none() } else { sent.names(log.id) }
+                && (sent.sender != log.incarnation || sent.loopback || sent.to.is_some())
+                && obligations.accepted.get(m).is_some_and(|at| {
                     let limit = separated.then_some(Limit::SeparatedMembers);
-                    let limit = limit.or_else(|| promises.limit(*m, course.life, *at, d.at));
-                    let seen = promises.transfers.seen_at(course.life, d.at);
-                    let limit = limit.or(promises.transfers.limit(course.life, *m, seen));
-                    let covered = promises.transfers.covers(course.life, *m, seen);
+                    let limit = limit.or_else(|| obligations.limit(*m, log.incarnation, *at, d.at));
+                    let seen = obligations.transfers.seen_at(log.incarnation, d.at);
+                    let limit = limit.or(obligations.transfers.limit(log.incarnation, *m, seen));
+                    let covered = obligations.transfers.covers(log.incarnation, *m, seen);
                     !covered && tally::violates("C3", false, limit)
                 })
         });
         if let Some(m) = missing {
             let why = format!("skipped between #{} and #{}", before.message.0, d.message.0);
-            found.push(violation(h, "C3", course.life, m, &why));
+            found.push(violation(h, "C3", log.incarnation, m, &why));
         }
     }
     found
 }
 
-/// C9: an unreliable message arrives at most once, unless the network itself made two of it: it has
-/// no number by which a copy could be known.
-fn unreliable_once(h: &History, course: &Course, c: &Conditions) -> Vec<Violation> {
+/// C9: an unreliable message is delivered at most once, unless the network duplicated it. It has no
+/// seqno by which a duplicate could be detected.
+fn unreliable_once(h: &History, log: &MemberLog, c: &Conditions) -> Vec<Violation> {
     let limit = c.duplication.then_some(Limit::UnreliableDuplicates);
     let mut seen = BTreeSet::new();
-    let unreliable = course.deliveries.iter().filter(|d| !h.message(d.message).reliable);
-    let again = unreliable.filter(|d| tally::violates("C9", seen.insert(d.message), limit));
-    again
-        .map(|d| violation(h, "C9", course.life, d.message, "unreliable, delivered twice"))
+    let unreliable = log.deliveries.iter().filter(|d| !h.message(d.message).reliable);
+    let repeated = unreliable.filter(|d| tally::violates("C9", seen.insert(d.message), limit));
+    repeated
+        .map(|d| {
+            violation(h, "C9", log.incarnation, d.message, "unreliable message delivered twice")
+        })
         .collect()
 }
 
-/// C9: nobody sends an unreliable message again.
-fn sent_again(h: &History) -> Vec<Violation> {
-    let again = h.facts.iter().filter_map(|f| match f.what {
-        EventKind::SentAgain(m) => Some((f.life?, m)),
+/// C9: an unreliable message is never retransmitted.
+fn never_retransmitted(h: &History) -> Vec<Violation> {
+    let repeated = h.facts.iter().filter_map(|f| match f.event {
+        EventKind::UnreliableRepeated(m) => Some((f.incarnation?, m)),
         _ => None,
     });
-    again.map(|(life, m)| violation(h, "C9", life, m, "unreliable, sent again")).collect()
+    repeated
+        .map(|(incarnation, m)| {
+            violation(h, "C9", incarnation, m, "unreliable message retransmitted")
+        })
+        .collect()
 }
 
-/// C10: of the ordered messages of one sender to one kind of destination the application takes the
-/// one that was delivered first.
-fn one_at_a_time(h: &History, course: &Course) -> Vec<Violation> {
+/// C10: the application takes the ordered multicasts of one sender, and its ordered unicasts, each
+/// in delivery order.
+fn one_at_a_time(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut waiting: BTreeMap<(Uuid, bool), VecDeque<MessageId>> = BTreeMap::new();
     let mut found = Vec::new();
-    for (_, f) in h.facts_of(course.life) {
-        match f.what {
+    for (_, f) in h.facts_of(log.incarnation) {
+        match f.event {
             EventKind::Delivered { message, from, multicast } if h.message(message).ordered => {
                 waiting.entry((from, multicast)).or_default().push_back(message);
             }
             EventKind::Taken(m) if h.message(m).ordered => {
                 let sent = h.message(m);
-                let line = waiting.get_mut(&(h.id(sent.sender), sent.to.is_none()));
-                if tally::violates("C10", line.and_then(VecDeque::pop_front) == Some(m), None) {
-                    found.push(violation(h, "C10", course.life, m, "taken out of its turn"));
+                let queue = waiting.get_mut(&(h.id(sent.sender), sent.to.is_none()));
+                if tally::violates("C10", queue.and_then(VecDeque::pop_front) == Some(m), None) {
+                    found.push(violation(
+                        h,
+                        "C10",
+                        log.incarnation,
+                        m,
+                        "consumed out of delivery order",
+                    ));
                 }
             }
             _ => {}
@@ -262,7 +286,7 @@ fn one_at_a_time(h: &History, course: &Course) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::history::Phase;
 
@@ -271,18 +295,18 @@ mod tests {
     }
 
     #[test]
-    fn a_message_delivered_everywhere_breaks_nothing() {
+    fn message_delivered_everywhere_passes() {
         let mut h = together();
         let m = send(&mut h, A, None);
-        for life in [A, B, C] {
-            deliver(&mut h, life, m);
+        for incarnation in [A, B, C] {
+            deliver(&mut h, incarnation, m);
         }
         phase(&mut h, Phase::AtRest);
         assert!(found(&h).is_empty());
     }
 
     #[test]
-    fn a_message_delivered_twice_breaks_c1() {
+    fn duplicate_delivery_violates_c1() {
         let mut h = together();
         let m = send(&mut h, A, Some(B));
         deliver(&mut h, B, m);
@@ -291,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_at_the_wrong_member_breaks_c1() {
+    fn delivery_to_wrong_member_violates_c1() {
         let mut h = together();
         let m = send(&mut h, A, Some(B));
         deliver(&mut h, C, m);
@@ -299,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_order_breaks_c2() {
+    fn reordered_delivery_violates_c2() {
         let mut h = together();
         let (m1, m2) = (send(&mut h, A, None), send(&mut h, A, None));
         deliver(&mut h, B, m2);
@@ -318,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_message_breaks_c3() {
+    fn skipped_message_violates_c3() {
         let mut h = together();
         let (m1, _, m3) = (send(&mut h, A, None), send(&mut h, A, None), send(&mut h, A, None));
         deliver(&mut h, B, m1);
@@ -327,15 +351,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_to_who_had_excluded_the_sender_may_be_skipped() {
+    fn message_sent_while_excluded_may_be_skipped() {
         let mut h = together();
         let held = send(&mut h, A, Some(B));
         install(&mut h, B, 4, B, &[B, C]);
         let lost = send(&mut h, A, Some(B));
         let mut merged = view(5, A, &[A, B, C]);
         merged.subgroups = vec![view(3, A, &[A]), view(4, B, &[B, C])].into();
-        for life in [A, B, C] {
-            push(&mut h, life, EventKind::View(Arc::new(merged.clone())));
+        for incarnation in [A, B, C] {
+            push(&mut h, incarnation, EventKind::View(Arc::new(merged.clone())));
         }
         deliver(&mut h, B, held);
         let _ = lost;
@@ -345,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_an_excluded_member_breaks_c4() {
+    fn delivery_from_excluded_member_violates_c4() {
         let mut h = together();
         let m = send(&mut h, C, None);
         install(&mut h, A, 4, A, &[A, B]);
@@ -354,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreliable_message_that_is_delivered_twice_breaks_c9() {
+    fn duplicate_unreliable_delivery_violates_c9() {
         let mut h = together();
         let m = send(&mut h, A, Some(B));
         (h.messages[0].ordered, h.messages[0].reliable) = (false, false);
@@ -364,15 +388,15 @@ mod tests {
     }
 
     #[test]
-    fn an_unreliable_message_that_is_sent_again_breaks_c9() {
+    fn retransmitted_unreliable_message_violates_c9() {
         let mut h = together();
         let m = send(&mut h, A, Some(B));
-        push(&mut h, A, EventKind::SentAgain(m));
+        push(&mut h, A, EventKind::UnreliableRepeated(m));
         assert_eq!(found(&h), ["C9"]);
     }
 
     #[test]
-    fn a_message_that_is_taken_while_an_earlier_one_waits_breaks_c10() {
+    fn out_of_order_consumption_violates_c10() {
         let mut h = together();
         let (m1, m2) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
         deliver(&mut h, B, m1);

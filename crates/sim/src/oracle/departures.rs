@@ -1,4 +1,5 @@
-//! A13 and A14: crashes and leaves are handled by the fast paths, not by the timeouts behind them.
+//! Checks that crashes and leaves are handled by the fast paths, not by the fallback timeouts (A13
+//! and A14).
 
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, by};
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 /// How long FD_SOCK2 may take to close the ring after a departure, including verification.
 const RING_REPAIR: Duration = Duration::from_secs(4);
 
-/// Checks A13 and A14 where the conditions have times.
+/// Checks A13 and A14 if the run has time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
@@ -24,22 +25,30 @@ fn before(at: Time, by: Duration) -> Time {
     Time(at.0.saturating_sub(by.as_nanos() as u64))
 }
 
-/// A14: neither packet loss nor other leaves keep a member's leave from being confirmed.
+/// A14: neither packet loss nor concurrent leaves prevent the confirmation of a leave.
 fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let mut found = Vec::new();
     for f in &h.facts {
-        let (EventKind::Left { confirmed }, Some(life)) = (&f.what, f.life) else { continue };
+        let (EventKind::Left { confirmed }, Some(incarnation)) = (&f.event, f.incarnation) else {
+            continue;
+        };
         let disturbed = !faults.none_in(before(f.at, bounds.merge()), f.at);
-        let limit = (disturbed || h.views_of(life).is_empty()).then_some(Limit::UnconfirmedLeave);
+        let limit =
+            (disturbed || h.views_of(incarnation).is_empty()).then_some(Limit::UnconfirmedLeave);
         if tally::violates("A14/confirmed", *confirmed, limit) {
-            found.push(by(h, "A14", life, &format!("left at {} without confirmation", f.at)));
+            found.push(by(
+                h,
+                "A14",
+                incarnation,
+                &format!("left at {} without confirmation", f.at),
+            ));
         }
     }
     found
 }
 
-/// A13: once a member has seen the connection to a killed process close, the group does not wait for
-/// that process to miss its heartbeats.
+/// A13: once a member has seen the connection to a killed process close, the group does not wait
+/// for that process to miss its heartbeats.
 fn suspicions_survive(
     h: &History,
     faults: &Faults,
@@ -50,14 +59,14 @@ fn suspicions_survive(
     let (mut last_departure, mut last_power_off) = (Time::ZERO, None);
     let mut found = Vec::new();
     for f in &h.facts {
-        let Some(life) = f.life else { continue };
-        match &f.what {
+        let Some(incarnation) = f.incarnation else { continue };
+        match &f.event {
             EventKind::Died { power_off: true } => last_power_off = Some(f.at),
             EventKind::Died { power_off: false } => {
-                killed.insert(h.id(life));
+                killed.insert(h.id(incarnation));
                 last_departure = f.at;
             }
-            EventKind::LeaveAsked | EventKind::Left { .. } => last_departure = f.at,
+            EventKind::LeaveRequested | EventKind::Left { .. } => last_departure = f.at,
             EventKind::Trace(Trace::Accused {
                 member, why: Evidence::ConnectionClosed, ..
             }) if killed.remove(member) => {
@@ -66,7 +75,8 @@ fn suspicions_survive(
             EventKind::Trace(Trace::Suspected { member, why, .. })
                 if witnessed.contains(member) =>
             {
-                // Every verification counts: the member that made an earlier one may have left.
+                // Every verification is checked, because the member that ran an earlier one may
+                // have left.
                 let prompt = !matches!(why, Evidence::Silence(_));
                 let since = before(f.at, bounds.merge());
                 let mut spans = faults.spans().iter();
@@ -82,8 +92,8 @@ fn suspicions_survive(
                 if tally::violates("A13/prompt", prompt, limit) {
                     let name = h.name_of(*member);
                     let text =
-                        format!("needed the heartbeat timeout for {name}, whose crash was seen");
-                    found.push(by(h, "A13", life, &text));
+                        format!("needed the heartbeat timeout for the witnessed crash of {name}");
+                    found.push(by(h, "A13", incarnation, &text));
                 }
             }
             _ => {}
@@ -94,7 +104,7 @@ fn suspicions_survive(
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     fn at(seconds: u64) -> Time {
@@ -102,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unconfirmed_leave_breaks_a14_unless_a_member_has_crashed() {
+    fn unconfirmed_leave_without_a_crash_violates_a14() {
         for (crash, expected) in [(false, &["A14"][..]), (true, &[])] {
             let mut h = together();
             if crash {
@@ -114,9 +124,9 @@ mod tests {
     }
 
     #[test]
-    fn a_suspicion_that_is_lost_with_its_accuser_breaks_a13() {
+    fn suspicion_lost_with_its_accuser_violates_a13() {
         let silence = Evidence::Silence(Duration::from_secs(8));
-        for (why, expected) in [(silence, &["A13"][..]), (Evidence::Hearsay, &[])] {
+        for (why, expected) in [(silence, &["A13"][..]), (Evidence::ReportedByPeer, &[])] {
             let mut h = together();
             let member = id(B);
             push_at(&mut h, at(1), Some(B), EventKind::Died { power_off: false });

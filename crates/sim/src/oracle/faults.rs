@@ -1,5 +1,7 @@
-//! When which fault was on. What is promised within some time is promised for times without faults,
-//! and again so long after each fault that comes in between.
+//! Records when each fault was active.
+//!
+//! A time bound applies to periods without faults, and restarts after each fault that interrupts
+//! it.
 
 use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -7,12 +9,12 @@ use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time};
 use std::ops::Range;
 
-/// A fault from its beginning to its end; what happens at one moment ends as it begins.
+/// The period in which a fault was active. An instantaneous fault has `from == to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) from: Time,
     pub(crate) to: Time,
-    /// Whose; `None`: of the network.
+    /// The affected incarnation, or `None` for a network fault.
     pub(crate) of: Option<Incarnation>,
     pub(crate) kind: Kind,
 }
@@ -22,13 +24,13 @@ pub(crate) struct Span {
 pub(crate) enum Kind {
     /// The process was killed.
     Death,
-    /// It was frozen.
+    /// The process was paused.
     Frozen,
-    /// Its turns came late.
+    /// The turns of the process were delayed.
     Slow,
-    /// Its connections were reset.
+    /// The connections of the process were reset.
     Reset,
-    /// Some nodes did not reach others.
+    /// Some nodes could not reach others.
     Split,
 }
 
@@ -39,31 +41,31 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    /// Reads them from a history. What has not ended lasts until its end.
+    /// Collects the faults of a history. A fault that never ends lasts until `Time(u64::MAX)`.
     pub(crate) fn of(h: &History) -> Self {
         let mut faults = Self::default();
         for f in &h.facts {
-            let (kind, begins) = match &f.what {
+            let (kind, begins) = match &f.event {
                 EventKind::Died { .. } => (Kind::Death, true),
                 EventKind::Frozen(on) => (Kind::Frozen, *on),
                 EventKind::Slowed(by) => (Kind::Slow, !by.is_zero()),
                 EventKind::Split(cut) => (Kind::Split, !cut.is_empty()),
-                EventKind::Network(_) if f.life.is_some() => (Kind::Reset, true),
+                EventKind::Network(_) if f.incarnation.is_some() => (Kind::Reset, true),
                 _ => continue,
             };
             match kind {
-                // Whoever dies is neither frozen nor slow any more.
+                // A crash ends any pause or slowdown of the process.
                 Kind::Death => {
-                    faults.end(f.life, Kind::Frozen, f.at);
-                    faults.end(f.life, Kind::Slow, f.at);
-                    faults.moment(f.at, f.life, kind);
+                    faults.end(f.incarnation, Kind::Frozen, f.at);
+                    faults.end(f.incarnation, Kind::Slow, f.at);
+                    faults.add_instant(f.at, f.incarnation, kind);
                 }
-                Kind::Reset => faults.moment(f.at, f.life, kind),
+                Kind::Reset => faults.add_instant(f.at, f.incarnation, kind),
                 Kind::Frozen | Kind::Slow | Kind::Split => {
-                    // A split that changes is another fault.
-                    faults.end(f.life, kind, f.at);
+                    // A change of the partition counts as a new fault.
+                    faults.end(f.incarnation, kind, f.at);
                     if begins {
-                        let span = Span { from: f.at, to: Time(u64::MAX), of: f.life, kind };
+                        let span = Span { from: f.at, to: Time(u64::MAX), of: f.incarnation, kind };
                         faults.spans.push(span);
                     }
                 }
@@ -72,7 +74,7 @@ impl Faults {
         faults
     }
 
-    fn moment(&mut self, at: Time, of: Option<Incarnation>, kind: Kind) {
+    fn add_instant(&mut self, at: Time, of: Option<Incarnation>, kind: Kind) {
         self.spans.push(Span { from: at, to: at, of, kind });
     }
 
@@ -83,18 +85,20 @@ impl Faults {
         }
     }
 
-    /// All of them, in the order in which they began.
+    /// Returns all faults, ordered by start time.
     pub(crate) fn spans(&self) -> &[Span] {
         &self.spans
     }
 
-    /// Whether no fault begins, ends or goes on in this time.
+    /// Returns whether no fault is active at any time from `from` to `to`, inclusive.
     pub(crate) fn none_in(&self, from: Time, to: Time) -> bool {
         self.spans.iter().all(|s| s.to < from || s.from > to)
     }
 
-    /// When something that takes `allowed` without faults is over that began at `from`: each fault
-    /// that comes in between (but for those of `except`) makes it begin anew.
+    /// Returns the deadline of an activity that starts at `from` and takes at most `allowed`
+    /// without faults.
+    ///
+    /// Each intervening fault restarts the period, unless it affects the incarnation `except`.
     pub(crate) fn deadline(
         &self,
         from: Time,
@@ -102,7 +106,7 @@ impl Faults {
         allowed: Duration,
     ) -> Time {
         let mut deadline = from + allowed;
-        // Spans are in order, but an earlier one may end after a later one: until nothing changes.
+        // Spans are ordered by start but not by end, so iterate to a fixed point.
         loop {
             let disturbing = self
                 .spans
@@ -117,8 +121,11 @@ impl Faults {
         }
     }
 
-    /// Until when the process must be done with what it began at `began` for so long. Its clock may be
-    /// wrong and its turns late, and while it is frozen it cannot notice that its time is over.
+    /// Returns the latest time at which `of` may end an operation that started at `began` with the
+    /// timeout `within`.
+    ///
+    /// The result allows for clock drift and delayed turns, and for pauses, during which the
+    /// process cannot notice that the timeout has expired.
     pub(crate) fn limit(
         &self,
         h: &History,
@@ -140,8 +147,8 @@ impl Faults {
         limit
     }
 
-    /// Whether an operation that ran `during` this time violates its timeout. A process that was
-    /// paused must end the operation as soon as it resumes.
+    /// Returns whether an operation that ran `during` this period violates its timeout. A process
+    /// that was paused must end the operation as soon as it resumes.
     pub(crate) fn is_late(
         &self,
         h: &History,
@@ -156,40 +163,49 @@ impl Faults {
     }
 }
 
-/// By how much clocks of nodes are wrong at most, and the time of a turn.
+/// Returns the timing tolerance for a period of length `of`: the maximum clock drift plus the
+/// duration of a turn.
 pub(crate) fn imprecision(of: Duration) -> Duration {
     of / 40 + Duration::from_millis(10)
 }
 
-/// How long turns took at most on the host of `life`: a process that starts on a slow one is slow.
-pub(crate) fn slowest(h: &History, life: Incarnation) -> Duration {
-    let host = |l: Incarnation| h.lives[l.0].host;
-    let slowed = h.facts.iter().filter_map(|f| match f.what {
-        // Without a life: a host on which nothing ran at that moment.
-        EventKind::Slowed(by) if f.life.is_none_or(|l| host(l) == host(life)) => Some(by),
+/// Returns the longest turn delay on the host of this incarnation. A process that starts on a slow
+/// host is slow too.
+pub(crate) fn slowest(h: &History, incarnation: Incarnation) -> Duration {
+    let host = |l: Incarnation| h.incarnations[l.0].host;
+    let slowed = h.facts.iter().filter_map(|f| match f.event {
+        // The fact has no incarnation if nothing was running on the host at that time.
+        EventKind::Slowed(by) if f.incarnation.is_none_or(|l| host(l) == host(incarnation)) => {
+            Some(by)
+        }
         _ => None,
     });
     slowed.max().unwrap_or_default()
 }
 
-/// The position of the first fact after this moment.
+/// Returns the position of the first fact after `at`.
 pub(crate) fn position_after(h: &History, at: Time) -> usize {
     h.facts.partition_point(|f| f.at <= at)
 }
 
-/// Whether the run went on beyond this moment.
+/// Returns whether the run lasted at least until `at`.
 pub(crate) fn is_within(h: &History, at: Time) -> bool {
     h.facts.last().is_some_and(|f| f.at >= at)
 }
 
-/// A violation by one member.
-pub(crate) fn by(h: &History, invariant: &'static str, who: Incarnation, text: &str) -> Violation {
-    Violation::new(invariant, format!("{} {text}", h.name(who)))
+/// Creates a violation whose text starts with the name of `member`.
+pub(crate) fn by(
+    h: &History,
+    invariant: &'static str,
+    member: Incarnation,
+    text: &str,
+) -> Violation {
+    Violation::new(invariant, format!("{} {text}", h.name(member)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::network::Host;
 
@@ -200,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_without_faults_only_if_none_reaches_into_it() {
+    fn period_is_fault_free_only_without_overlap() {
         let mut h = trio();
         push_at(&mut h, at(10), Some(A), EventKind::Frozen(true));
         push_at(&mut h, at(12), Some(A), EventKind::Frozen(false));
@@ -210,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_moves_with_every_fault_before_it_and_not_with_later_ones() {
+    fn only_faults_before_a_deadline_extend_it() {
         let mut h = trio();
         push_at(&mut h, at(10), Some(A), EventKind::Died { power_off: false });
         push_at(&mut h, at(11), None, EventKind::Split([(Host(0), Host(1))].into()));

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_low_count_a_low_share_and_an_absent_invariant_miss_their_floors() {
+    fn low_count_low_share_and_absent_invariant_miss_floors() {
         let (_, tally) = tally::collect(|| {
             tally::checked("C5", 3);
             tally::violates("C5", true, Some(Limit::Backpressure))
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_line_is_named() {
+    fn parse_error_names_the_line() {
         assert!("C5 3 75%\nC6 3".parse::<Floors>().unwrap_err().starts_with("line 2:"));
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident = $anchor:literal,)*) => {
-        /// A limit or known defect that `docs/reference/guarantees.md` describes under a heading of its own.
+        /// A limit or known defect that has its own heading in `docs/reference/guarantees.md`.
         ///
         /// An oracle cannot exempt a case without naming one; see [`tally`](super::tally).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ macro_rules! limits {
             /// Every limit.
             pub const ALL: &[Limit] = &[$(Limit::$name,)*];
 
-            /// The anchor of the heading in `docs/reference/guarantees.md`.
+            /// Returns the anchor of the heading in `docs/reference/guarantees.md`.
             #[must_use]
             pub fn anchor(self) -> &'static str {
                 match self {
@@ -30,11 +30,12 @@ macro_rules! limits {
 limits! {
     /// Sender and receiver did not stay in a common view.
     SeparatedMembers = "separated-members",
-    /// The sender crashed, so its last messages may reach nobody.
+    /// The sender crashed, so its last messages may not reach any member.
     CrashedSender = "crashed-sender",
     /// `close` reported that messages had not arrived, or the leave was not confirmed.
     IncompleteClose = "incomplete-close",
-    /// A fault kept a leaving member from being answered, or it had not finished joining.
+    /// A fault kept the confirmation from reaching a leaving member, or the member had not finished
+    /// joining.
     UnconfirmedLeave = "unconfirmed-leave",
     /// The coordinator confirmed a leave and crashed before the others installed the next view.
     CrashDuringLeave = "coordinator-crash-during-a-leave",
@@ -44,7 +45,7 @@ limits! {
     UnknownTail = "unknown-tail",
     /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.
     NoTailRepair = "no-tail-repair-with-nakack4",
-    /// The end of a sequencer's stream was lost, and an event said so.
+    /// The end of a sequencer's stream was lost, and an event reported the loss.
     LostSequencerTail = "lost-sequencer-tail",
     /// A member raised `NotSynchronous`.
     UnsynchronizedView = "unsynchronized-view",
@@ -56,7 +57,7 @@ limits! {
     OrderedOnBothSides = "ordered-on-both-sides-of-a-merge",
     /// The member skipped the view in which a multicast was ordered.
     OrderedInSkippedView = "ordered-in-a-skipped-view",
-    /// The view has a Java member.
+    /// The view contains a JGroups member.
     JavaMembers = "java-members",
     /// A member raised `NotUniform`.
     NonUniformDelivery = "non-uniform-delivery",
@@ -70,7 +71,7 @@ limits! {
     Backpressure = "backpressure",
     /// A paused process cannot notice that a timeout has expired.
     PausedProcess = "paused-process",
-    /// A live member could not answer while it was being verified.
+    /// A live member could not respond while it was being verified.
     UnresponsiveMember = "unresponsive-member",
     /// Members that could not reach each other installed different views.
     ConcurrentViews = "concurrent-views",
@@ -78,7 +79,7 @@ limits! {
     PartialConnectivity = "partial-connectivity",
     /// A sender that has excluded a receiver no longer waits for it.
     ExcludedReceiver = "memory-of-an-excluded-receiver",
-    /// Control messages do not wait for room in a send window.
+    /// Control messages do not wait for capacity in a send window.
     ControlTraffic = "control-traffic-in-a-full-window",
     /// The two ends of a new credit account disagree about traffic that was in flight.
     CreditDrift = "credit-drift",
@@ -112,7 +113,7 @@ impl fmt::Display for Limit {
 mod tests {
     use super::*;
 
-    /// The anchor that Markdown renderers derive from a heading.
+    /// Returns the anchor that Markdown renderers derive from a heading.
     fn anchor(heading: &str) -> String {
         let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
         kept.collect::<String>().to_lowercase().replace(' ', "-")

@@ -1,7 +1,10 @@
-//! Judges of a run. Each reads the history and names the invariant that was broken (the numbers of
-//! the invariants are those of the documentation: A views, B convergence, C delivery, D order, E credits,
-//! F memory, G stability, H synchronous sends, I states, J calls, K objects that members share, M the transport,
-//! N what applications are told, P primary views, O the simulator itself). None knows how a protocol works inside.
+//! Oracles that check the history of a simulated run against the invariants.
+//!
+//! Each oracle reads the [`History`] and reports violations by invariant id. No oracle depends on
+//! the internals of a protocol. The letter of an id names its group: A views, B convergence, C
+//! delivery, D order, E credit, F memory, G stability, H synchronous sends, I state transfer, J
+//! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself, P
+//! primary views.
 //!
 #![doc = include_str!("invariants.md")]
 
@@ -51,12 +54,12 @@ use bounds::Bounds;
 use std::fmt;
 use transfers::{Views, in_stack_order};
 
-/// A broken promise.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which: "C2".
+    /// The id of the invariant, such as `"C2"`.
     pub invariant: &'static str,
-    /// What happened, with names.
+    /// A description of the violation that names the members involved.
     pub text: String,
 }
 
@@ -72,40 +75,41 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a run promised, beyond what every run does.
+/// The configuration of a run, which determines the guarantees and bounds that apply to it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Conditions {
-    /// `max_credits` of both pools.
+    /// `max_credits` of both credit pools, in bytes.
     pub max_credits: u64,
     /// `STABLE.max_bytes`.
     pub stable_max_bytes: u64,
-    /// The largest message sent, with its headers.
+    /// The size of the largest message sent, in bytes, including its headers.
     pub largest_message: u64,
     /// `FRAG2.frag_size`.
     pub frag_size: u64,
-    /// Nodes that ever run at once.
+    /// The maximum number of nodes that run at the same time.
     pub members: u64,
-    /// Neither loss nor delays nor stopped processes: nobody may be suspected.
+    /// Whether the run is free of loss, delays and paused processes, so that no live member may be
+    /// suspected.
     pub calm: bool,
-    /// Share of packets that the network loses while faults go on.
+    /// The fraction of packets that the network drops until the faults end.
     pub loss: f64,
-    /// The network makes two of some packets.
+    /// Whether the network duplicates packets.
     pub duplication: bool,
-    /// There is flow control.
+    /// Whether the stack has flow control.
     pub flow_control: bool,
-    /// Multicasts are in total order.
+    /// Whether multicasts are totally ordered.
     pub ordered: bool,
-    /// Applications are given states, in place of what was multicast before.
+    /// Whether applications receive state transfers, which replace earlier multicasts.
     pub states: bool,
-    /// The bytes that every state has in addition to its list of messages.
+    /// The size of every state beyond its list of messages, in bytes.
     pub state_padding: u64,
-    /// The windows that bound what is on its way, in the stack that has them.
+    /// The window sizes that bound the data in flight, if the stack has such windows.
     pub windows: Option<Windows>,
-    /// How long things may take; `None`: no promise has a time.
+    /// The time bounds of the run. If `None`, the checks that need them are skipped.
     pub bounds: Option<Bounds>,
 }
 
-/// Sizes of a window of NAKACK4 or UNICAST4.
+/// The capacity of a NAKACK4 or UNICAST4 window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Windows {
     /// `capacity`, in messages.
@@ -114,13 +118,13 @@ pub struct Windows {
     pub bytes: u64,
 }
 
-/// Everything that was broken, at most a few of each kind.
+/// Runs the oracles and returns the violations, at most three per invariant.
 #[must_use]
 pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     // Both are `h` itself unless a state transfer held back views.
     let (seen, installed) = (&in_stack_order(h, Views::Seen), &in_stack_order(h, Views::Installed));
     let mut found = Vec::new();
-    found.extend(broken_rules(h));
+    found.extend(livelocks_and_panics(h));
     found.extend(views::check(h));
     found.extend(accuracy::check(h, c));
     found.extend(departures::check(installed, c));
@@ -155,38 +159,38 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(stability::check(h));
     found.extend(calls::check(installed, c));
     found.extend(primary::check(installed, c.members));
-    shorten(found)
+    limit_per_invariant(found)
 }
 
-/// Facts that are broken promises in themselves.
-fn broken_rules(h: &History) -> Vec<Violation> {
+/// Reports the facts that are violations in themselves: livelocks and panics.
+fn livelocks_and_panics(h: &History) -> Vec<Violation> {
     tally::checked("F7", 1);
-    let of = |what: &EventKind| match what {
+    let of = |event: &EventKind| match event {
         EventKind::Livelock => Some(("F7", "too many steps without time passing".to_owned())),
         EventKind::Panicked(why) => Some(("PANIC", why.clone())),
         _ => None,
     };
     let found = h.facts.iter().filter_map(|f| {
-        let (invariant, text) = of(&f.what)?;
-        let who = f.life.map_or("-", |l| h.name(l));
-        Some(Violation::new(invariant, format!("{who} at {}: {text}", f.at)))
+        let (invariant, text) = of(&f.event)?;
+        let name = f.incarnation.map_or("-", |l| h.name(l));
+        Some(Violation::new(invariant, format!("{name} at {}: {text}", f.at)))
     });
     found.collect()
 }
 
-/// Keeps the first few of each kind: the others say the same.
-fn shorten(found: Vec<Violation>) -> Vec<Violation> {
-    const EACH: usize = 3;
+/// Keeps the first few violations of each invariant, because later ones add no information.
+fn limit_per_invariant(found: Vec<Violation>) -> Vec<Violation> {
+    const MAX_PER_INVARIANT: usize = 3;
     let mut kept: Vec<Violation> = Vec::new();
     for v in found {
-        if kept.iter().filter(|k| k.invariant == v.invariant).count() < EACH {
+        if kept.iter().filter(|k| k.invariant == v.invariant).count() < MAX_PER_INVARIANT {
             kept.push(v);
         }
     }
     kept
 }
 
-/// Whether the fact at `index` belongs to the promise-everything part of the run.
+/// Returns whether the fact at `index` comes after the start of `phase`.
 pub(crate) fn is_after(h: &History, phase: Phase, index: usize) -> bool {
     h.phase(phase).is_some_and(|start| index > start)
 }
@@ -195,8 +199,8 @@ pub(crate) fn is_after(h: &History, phase: Phase, index: usize) -> bool {
 mod catalogue;
 
 #[cfg(test)]
-pub(crate) mod made {
-    //! Hand-made histories.
+pub(crate) mod fixtures {
+    //! Helpers that build histories for tests.
 
     use super::{Bounds, Conditions};
     use crate::connections::Incarnation;
@@ -240,7 +244,7 @@ pub(crate) mod made {
         }
     }
 
-    /// Three nodes, nothing happened.
+    /// Returns a history in which three nodes have started and installed no view.
     pub(crate) fn trio() -> History {
         let mut h = History::default();
         for (i, name) in ["A", "B", "C"].into_iter().enumerate() {
@@ -249,37 +253,42 @@ pub(crate) mod made {
         h
     }
 
-    /// A node starts.
-    pub(crate) fn add(h: &mut History, life: Incarnation, name: &str) {
-        h.add_life(Host(life.0), name.into(), id(life));
-        push(h, life, EventKind::Started);
+    /// Starts a node.
+    pub(crate) fn add(h: &mut History, incarnation: Incarnation, name: &str) {
+        h.add_incarnation(Host(incarnation.0), name.into(), id(incarnation));
+        push(h, incarnation, EventKind::Started);
     }
 
-    /// Three nodes in one view.
+    /// Returns a history in which three nodes have installed the same view.
     pub(crate) fn together() -> History {
         let mut h = trio();
-        for life in [A, B, C] {
-            install(&mut h, life, 3, A, &[A, B, C]);
+        for incarnation in [A, B, C] {
+            install(&mut h, incarnation, 3, A, &[A, B, C]);
         }
         h
     }
 
-    /// Identities of members that take part in tail repair.
-    pub(crate) fn id(life: Incarnation) -> Uuid {
-        capabilities::tagged((life.0 as u64 + 1) << 32, 7, capabilities::TAIL_REPAIR)
+    /// Returns the UUID of an incarnation, with the tail repair capability.
+    pub(crate) fn id(incarnation: Incarnation) -> Uuid {
+        capabilities::tagged((incarnation.0 as u64 + 1) << 32, 7, capabilities::TAIL_REPAIR)
     }
 
-    /// The next fact is a millisecond after the last one.
+    /// Returns the time of the next fact: one millisecond after the last one.
     pub(crate) fn now(h: &History) -> Time {
         h.facts.last().map_or(Time::ZERO, |f| f.at + Duration::from_millis(1))
     }
 
-    pub(crate) fn push(h: &mut History, life: Incarnation, what: EventKind) {
-        push_at(h, now(h), Some(life), what);
+    pub(crate) fn push(h: &mut History, incarnation: Incarnation, event: EventKind) {
+        push_at(h, now(h), Some(incarnation), event);
     }
 
-    pub(crate) fn push_at(h: &mut History, at: Time, life: Option<Incarnation>, what: EventKind) {
-        h.facts.push(Fact { at, life, what });
+    pub(crate) fn push_at(
+        h: &mut History,
+        at: Time,
+        incarnation: Option<Incarnation>,
+        event: EventKind,
+    ) {
+        h.facts.push(Fact { at, incarnation, event });
     }
 
     pub(crate) fn phase(h: &mut History, p: Phase) {
@@ -301,7 +310,7 @@ pub(crate) mod made {
         push(h, at, EventKind::View(Arc::new(view(n, creator, members))));
     }
 
-    /// `from` sends to `to` (or all), and it is admitted.
+    /// Records a message from `from` to `to` (a multicast if `None`) that is admitted at once.
     pub(crate) fn send(h: &mut History, from: Incarnation, to: Option<Incarnation>) -> MessageId {
         let m = MessageId(h.messages.len() as u32);
         h.messages.push(SentMessage {
@@ -335,22 +344,22 @@ pub(crate) mod made {
 
 #[cfg(test)]
 mod tests {
-    use super::made::*;
+    use super::fixtures::*;
     use super::*;
 
     #[test]
-    fn a_livelock_is_reported_as_f7_and_a_panic_by_its_text() {
+    fn livelock_is_f7_and_panic_keeps_its_message() {
         let mut h = trio();
         push(&mut h, A, EventKind::Livelock);
         push(&mut h, B, EventKind::Panicked("boom".into()));
-        let found = broken_rules(&h);
+        let found = livelocks_and_panics(&h);
         assert_eq!(names(&found), ["F7", "PANIC"]);
         assert!(found[1].text.contains("boom"));
     }
 
     #[test]
-    fn only_the_first_few_of_a_kind_are_kept() {
+    fn violations_are_limited_per_invariant() {
         let many = vec![Violation::new("C2", String::new()); 10];
-        assert_eq!(shorten(many).len(), 3);
+        assert_eq!(limit_per_invariant(many).len(), 3);
     }
 }

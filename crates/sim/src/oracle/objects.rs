@@ -1,5 +1,5 @@
-//! What operations on locks, counters and maps have in common: how long they may last, when they must
-//! succeed, and that they are linearizable.
+//! Checks shared by the oracles for locks, counters and maps: timeouts, availability and
+//! linearizability.
 
 use super::faults::Faults;
 use super::{Limit, primary, tally};
@@ -12,16 +12,16 @@ use rgroups_core::{Duration, Time};
 pub(super) struct Timeouts<'a> {
     history: &'a History,
     faults: Faults,
-    over: Time,
+    run_end: Time,
 }
 
 impl<'a> Timeouts<'a> {
     pub(super) fn of(history: &'a History) -> Self {
-        let over = history.facts.last().map_or(Time::ZERO, |f| f.at);
-        Self { history, faults: Faults::of(history), over }
+        let run_end = history.facts.last().map_or(Time::ZERO, |f| f.at);
+        Self { history, faults: Faults::of(history), run_end }
     }
 
-    /// Whether an operation outlasted its timeout while its process was running.
+    /// Returns whether an operation outlasted its timeout while its process was running.
     pub(super) fn is_late(
         &self,
         invariant: &'static str,
@@ -30,7 +30,7 @@ impl<'a> Timeouts<'a> {
         within: Duration,
     ) -> bool {
         let h = self.history;
-        let ended = ended.unwrap_or_else(|| h.end_of(by).map_or(self.over, |i| h.facts[i].at));
+        let ended = ended.unwrap_or_else(|| h.end_of(by).map_or(self.run_end, |i| h.facts[i].at));
         self.faults.is_late(h, invariant, by, begun..ended, within)
     }
 }
@@ -47,16 +47,17 @@ impl Availability {
         Self { since, limit: primary::lost_majority(h, members) }
     }
 
-    /// Whether the outcome of an operation that began at `begun` is a violation.
+    /// Returns whether the outcome of an operation that began at `begun` is a violation.
     pub(super) fn violates(&self, invariant: &'static str, begun: Time, succeeded: bool) -> bool {
         self.since.is_some_and(|at| begun >= at)
             && tally::violates(invariant, succeeded, self.limit)
     }
 }
 
-/// Checks the history of one object, and describes a violation. `check` judges the operations before
-/// a given time. If the object was reset at some time, the operations before that must still be
-/// linearizable.
+/// Checks the history of one object for linearizability, and describes a violation.
+///
+/// `check` evaluates the operations before a given time. If the object was reset, the operations
+/// before the reset must still be linearizable.
 pub(super) fn not_linearizable(
     invariant: &'static str,
     reset: Option<(Time, Limit)>,
@@ -78,6 +79,8 @@ pub(super) fn not_linearizable(
     match verdict {
         Verdict::Linearizable => None,
         Verdict::Not { stuck } => Some(format!("is not linearizable: {stuck}")),
-        Verdict::Undecided { steps } => Some(format!("was not linearized in {steps} steps")),
+        Verdict::Undecided { steps } => {
+            Some(format!("could not be linearized within {steps} steps"))
+        }
     }
 }

@@ -1,5 +1,7 @@
-//! P: primary views, where the stack has PRIMARY. Never two at a time, one chain, and in the end
-//! everybody knows.
+//! Checks primary views in stacks with PRIMARY (P).
+//!
+//! There are never two primary views at once, primary views form one chain, and at rest every
+//! member knows that its view is primary.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
@@ -12,9 +14,9 @@ use rgroups_core::{PrimaryStatus, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// For so long a member trusted a view.
+/// A period in which a member trusted a view to be primary.
 struct Trust {
-    life: Incarnation,
+    incarnation: Incarnation,
     view: ViewId,
     from: Time,
     to: Time,
@@ -24,19 +26,19 @@ struct Trust {
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
     let trust = trust(h);
-    let mut found = two_at_a_time(h, &trust);
+    let mut found = overlapping_primaries(h, &trust);
     found.extend(broken_chain(h));
     found.extend(undecided(h, members, &trust));
     found
 }
 
-/// Who trusted which view when.
+/// Returns the periods in which members trusted their views to be primary.
 fn trust(h: &History) -> Vec<Trust> {
     let mut all: Vec<Trust> = Vec::new();
     let mut open: BTreeMap<Incarnation, usize> = BTreeMap::new();
     for f in &h.facts {
-        let Some(life) = f.life else { continue };
-        let said = match &f.what {
+        let Some(incarnation) = f.incarnation else { continue };
+        let lease = match &f.event {
             EventKind::Trace(Trace::Primary {
                 view,
                 primary_status: PrimaryStatus::Yes,
@@ -48,19 +50,19 @@ fn trust(h: &History) -> Vec<Trust> {
             | EventKind::Left { .. } => None,
             _ => continue,
         };
-        if let Some(last) = open.remove(&life) {
+        if let Some(last) = open.remove(&incarnation) {
             all[last].to = all[last].to.min(f.at);
         }
-        if let Some((view, to)) = said {
-            open.insert(life, all.len());
-            all.push(Trust { life, view, from: f.at, to });
+        if let Some((view, to)) = lease {
+            open.insert(incarnation, all.len());
+            all.push(Trust { incarnation, view, from: f.at, to });
         }
     }
     all
 }
 
-/// The chains of primary views. Restarted processes can begin a new one; see [`parent`]. A view that
-/// joins two chains continues neither.
+/// The chains of primary views. Restarted processes can begin a new one; see [`parent`]. A view
+/// that joins two chains continues neither.
 pub(super) struct Chains {
     by_view: BTreeMap<ViewId, usize>,
     trust: Vec<Trust>,
@@ -81,49 +83,51 @@ impl Chains {
         Self { by_view, trust: trust(h) }
     }
 
-    /// The chain of the last view that `life` took for primary up to this time.
-    pub(super) fn at(&self, life: Incarnation, at: Time) -> Option<usize> {
-        let last = self.trust.iter().rfind(|t| t.life == life && t.from <= at)?;
+    /// Returns the chain of the last view that this incarnation trusted to be primary, up to `at`.
+    pub(super) fn at(&self, incarnation: Incarnation, at: Time) -> Option<usize> {
+        let last = self.trust.iter().rfind(|t| t.incarnation == incarnation && t.from <= at)?;
         self.by_view.get(&last.view).copied()
     }
 }
 
-/// The primary view that `formed[i]` continues: the latest one with which it shares a member.
+/// Returns the primary view that `formed[i]` continues: the latest one with which it shares a
+/// member.
 ///
-/// It continues none if restarted processes completed a static quorum that shares no member with a
-/// later primary view.
+/// A view continues none if restarted processes completed a static quorum that shares no member
+/// with a later primary view.
 fn parent<'a>(h: &History, formed: &[(usize, &'a View)], i: usize) -> Option<&'a View> {
     let (earlier, view) = (&formed[..i], formed[i].1);
     let at = earlier.iter().rposition(|(_, v)| v.members.iter().any(|m| view.contains(*m)))?;
-    let veterans = voters(view, |m| earlier.iter().any(|(_, v)| v.contains(m)));
+    let known_voters = voters(view, |m| earlier.iter().any(|(_, v)| v.contains(m)));
     let forks = h.primary.policy == PrimaryPolicy::StaticQuorum
         && at + 1 < i
-        && (veterans.len() + 1..=view.members.len()).contains(&(h.primary.quorum as usize));
+        && (known_voters.len() + 1..=view.members.len()).contains(&(h.primary.quorum as usize));
     (!forks).then_some(earlier[at].1)
 }
 
-/// When restarted processes first began a new chain of primary views.
-pub(super) fn began_anew(h: &History) -> Option<Time> {
+/// Returns the time at which restarted processes first began a new chain of primary views.
+pub(super) fn new_chain_start(h: &History) -> Option<Time> {
     let formed = formed(h);
     let new = (1..formed.len()).find(|i| parent(h, &formed, *i).is_none())?;
     Some(h.facts[formed[new].0].at)
 }
 
-/// The primary views, and where the first member of each said so. A view forms when all members have
-/// agreed, but a paused leader may report that after a successor has formed. Such a view keeps its place
-/// in the chain, provided that no member trusts it.
+/// Returns the primary views, each with the position at which its formation was first reported.
+///
+/// A view forms when all members have agreed, but a paused leader may report that after a successor
+/// has formed. Such a view keeps its place in the chain, provided that no member trusts it.
 fn formed(h: &History) -> Vec<(usize, &View)> {
     let views: BTreeMap<ViewId, &View> = h
         .facts
         .iter()
-        .filter_map(|f| match &f.what {
+        .filter_map(|f| match &f.event {
             EventKind::View(v) => Some((v.id, &**v)),
             _ => None,
         })
         .collect();
     let mut formed: Vec<(usize, &View)> = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
-        if let EventKind::Trace(Trace::PrimaryFormed { view }) = &f.what
+        if let EventKind::Trace(Trace::PrimaryFormed { view }) = &f.event
             && let Some(view) = views.get(view)
             && formed.iter().all(|(_, v)| v.id != view.id)
         {
@@ -136,14 +140,15 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
     formed
 }
 
-/// P1.
-fn two_at_a_time(h: &History, trust: &[Trust]) -> Vec<Violation> {
+/// P1: members never trust two different views at the same time.
+fn overlapping_primaries(h: &History, trust: &[Trust]) -> Vec<Violation> {
     let chains = Chains::of(h).by_view;
     let mut found = Vec::new();
     let mut newest: Option<&Trust> = None;
     let mut sorted: Vec<&Trust> = trust.iter().collect();
     sorted.sort_by_key(|t| t.from);
-    // Of those before, the one that lasts longest of another view is the one to meet.
+    // For each view, the earlier period that ends last. Only that one needs to be checked for
+    // overlap.
     let mut ends: BTreeMap<ViewId, &Trust> = BTreeMap::new();
     for t in sorted {
         if newest.is_some_and(|n| n.view != t.view) || newest.is_none() {
@@ -155,11 +160,11 @@ fn two_at_a_time(h: &History, trust: &[Trust]) -> Vec<Violation> {
                 found.push(Violation::new(
                     "P1",
                     format!(
-                        "{} takes view {} for the primary one until {}, and {} view {} from {} on",
-                        h.name(o.life),
+                        "{} considers view {} primary until {}, but {} view {} from {}",
+                        h.name(o.incarnation),
                         o.view.id,
                         o.to,
-                        h.name(t.life),
+                        h.name(t.incarnation),
                         t.view.id,
                         t.from
                     ),
@@ -175,7 +180,7 @@ fn two_at_a_time(h: &History, trust: &[Trust]) -> Vec<Violation> {
     found
 }
 
-/// Whether the policy lets `next` succeed a primary view with these `voters`, oldest first.
+/// Returns whether the policy lets `next` succeed a primary view with these `voters`, oldest first.
 fn may_succeed(h: &History, voters: &[Uuid], next: &[Uuid]) -> bool {
     let kept = voters.iter().filter(|m| next.contains(m)).count();
     match (h.primary.policy, voters) {
@@ -189,28 +194,30 @@ fn may_succeed(h: &History, voters: &[Uuid], next: &[Uuid]) -> bool {
     }
 }
 
-/// The members of `view` that `counts` accepts, oldest first.
+/// Returns the members of `view` that `counts` accepts, oldest first.
 fn voters(view: &View, counts: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
     view.members.iter().copied().filter(|m| counts(*m)).collect()
 }
 
-/// The periods in which a member accepts no send, because it is not sure to be in the primary view.
+/// Returns the periods in which a member accepts no sends, because it does not know its view to be
+/// primary.
 pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
     let mut since: BTreeMap<Incarnation, Time> = BTreeMap::new();
     let mut periods = Vec::new();
     for t in trust(h).iter().filter(|_| h.primary.minority != Minority::Report) {
-        let from = since.insert(t.life, t.to).unwrap_or(Time::ZERO);
-        periods.extend((from < t.from).then_some((t.life, from, t.from)));
+        let from = since.insert(t.incarnation, t.to).unwrap_or(Time::ZERO);
+        periods.extend((from < t.from).then_some((t.incarnation, from, t.from)));
     }
     periods
 }
 
-/// P2: each primary view has a greater number than the one before, and enough of its members that did
-/// not leave to satisfy the policy. The first view of a new chain has no predecessor.
+/// P2: each primary view has a higher number than its predecessor, and retains enough of the
+/// predecessor's members to satisfy the policy. Members that left are not counted. The first view
+/// of a new chain has no predecessor.
 fn broken_chain(h: &History) -> Vec<Violation> {
     let formed = formed(h);
     let left_before =
-        |m: &Uuid, i: usize| h.life_of(*m).is_some_and(|l| has_asked_to_leave(h, l, i));
+        |m: &Uuid, i: usize| h.incarnation_of(*m).is_some_and(|l| has_asked_to_leave(h, l, i));
     let mut found = Vec::new();
     for (i, pair) in formed.windows(2).enumerate() {
         let [(last_at, last), (at, next)] = pair else { continue };
@@ -218,21 +225,22 @@ fn broken_chain(h: &History) -> Vec<Violation> {
             tally::violates("P2", false, Some(Limit::QuorumRestart));
             continue;
         };
-        // Beside a new chain the old one may go on.
-        let two_chains = began_anew(h).is_some_and(|since| since <= h.facts[*last_at].at);
+        // The old chain may continue alongside a new one.
+        let two_chains = new_chain_start(h).is_some_and(|since| since <= h.facts[*last_at].at);
         let before = if two_chains { related } else { last };
-        // Who is in the view agreed to it as a member, also if it left before the last of them agreed.
+        // A member of the view agreed to it and counts, even if it left before the last member
+        // agreed.
         let installed = first_installed(h, next.id).unwrap_or(*at);
         let base = voters(before, |m| match next.contains(m) {
-            true => !h.life_of(m).is_some_and(|l| has_resigned(h, l, installed)),
+            true => !h.incarnation_of(m).is_some_and(|l| has_resigned(h, l, installed)),
             false => !left_before(&m, *at),
         });
-        let stay = base.iter().filter(|m| next.contains(**m)).count();
+        let retained = base.iter().filter(|m| next.contains(**m)).count();
         tally::checked("P2", 1);
         if next.id.id <= before.id.id || (!may_succeed(h, &base, &next.members) && !base.is_empty())
         {
             let text = format!(
-                "view {} follows view {} with {stay} of its {} members",
+                "primary view {} follows view {} with {retained} of its {} members",
                 next.id.id,
                 before.id.id,
                 base.len()
@@ -244,18 +252,20 @@ fn broken_chain(h: &History) -> Vec<Violation> {
 }
 
 fn first_installed(h: &History, view: ViewId) -> Option<usize> {
-    h.facts.iter().position(|f| matches!(&f.what, EventKind::View(v) if v.id == view))
+    h.facts.iter().position(|f| matches!(&f.event, EventKind::View(v) if v.id == view))
 }
 
-/// The limit that applies if the members that are alive at rest cannot form a primary view: they are
-/// fewer than the quorum that founds one, or no majority of a view that they must succeed. That is the
-/// last primary view that one of them trusted, and each later view that may have become primary.
+/// Returns the limit that applies if the members that are alive at rest cannot form a primary view.
+///
+/// That is the case if they are fewer than the founding quorum, or not a majority of a view that
+/// they must succeed. They must succeed the last primary view that one of them trusted, and each
+/// later view that may have become primary.
 pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     let rest = h.phase(Phase::AtRest)?;
     let alive = alive_at(h, rest);
     let survivors: Vec<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
     let quorum = members as usize / 2 + 1;
-    let last = trust(h).iter().filter(|t| alive.contains(&t.life)).map(|t| t.view).max();
+    let last = trust(h).iter().filter(|t| alive.contains(&t.incarnation)).map(|t| t.view).max();
     let needs_quorum = last.is_none() || h.primary.policy == PrimaryPolicy::StaticQuorum;
     if needs_quorum && survivors.len() < quorum {
         return Some(Limit::LostMajority);
@@ -265,27 +275,31 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     views.retain(|v| Some(v.id) >= last);
     views.sort_by_key(|v| v.id);
     let faults = Faults::of(h);
-    // A leave lowers the majority only if the survivors heard of it.
+    // A leave lowers the majority only if the survivors learned of it.
     let resigned = |m: Uuid| {
-        let Some(life) = h.life_of(m) else { return false };
-        let (Some(asked), Some(end)) = (h.departure_of(life), h.end_of(life)) else { return false };
-        let last_view = h.views_of(life).pop();
+        let Some(incarnation) = h.incarnation_of(m) else { return false };
+        let (Some(leave_began), Some(end)) = (h.departure_of(incarnation), h.end_of(incarnation))
+        else {
+            return false;
+        };
+        let last_view = h.views_of(incarnation).pop();
         let has_excluded = |l: &Incarnation| {
             let views = h.views_of(*l);
-            let mut earlier = views.iter().rev().filter(|(i, _)| *i < asked);
+            let mut earlier = views.iter().rev().filter(|(i, _)| *i < leave_began);
             earlier.next().is_some_and(|(_, v)| !v.contains(m))
                 && earlier.any(|(_, v)| v.contains(m))
         };
-        let hears = |s: &Uuid| survivors.contains(s) && !h.life_of(*s).iter().any(has_excluded);
+        let was_notified =
+            |s: &Uuid| survivors.contains(s) && !h.incarnation_of(*s).iter().any(has_excluded);
         end < rest
-            && matches!(h.facts[end].what, EventKind::Left { confirmed: true })
-            && last_view.is_some_and(|(_, v)| v.members.iter().any(hears))
-            && faults.none_in(h.facts[asked].at, h.facts[end].at)
+            && matches!(h.facts[end].event, EventKind::Left { confirmed: true })
+            && last_view.is_some_and(|(_, v)| v.members.iter().any(was_notified))
+            && faults.none_in(h.facts[leave_began].at, h.facts[end].at)
     };
     let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !resigned(m)), &survivors);
     // A view that could not succeed the last primary one was never a candidate.
     let base = views.iter().find(|v| Some(v.id) == last);
-    let left = |m: Uuid| h.life_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
+    let left = |m: Uuid| h.incarnation_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
     let succeeds =
         |b: &View, v: &View| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members);
     let formed = formed(h);
@@ -293,8 +307,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
         if base.is_none_or(|b| succeeds(b, v)) && is_lost(v) {
             return true;
         }
-        // A survivor that agreed to `v` is also bound by a predecessor that no survivor trusted, which may
-        // belong to another chain.
+        // A survivor that agreed to `v` is also bound by a predecessor that no survivor trusted,
+        // which may belong to another chain.
         let earlier = formed.iter().map(|(_, f)| *f).filter(|f| f.id < v.id);
         match earlier.filter(|f| f.members.iter().any(|m| v.contains(*m))).max_by_key(|f| f.id) {
             Some(f) => succeeds(f, v) && (is_lost(v) || Some(f.id) > last && is_lost(f)),
@@ -311,30 +325,32 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     of_survivors.windows(2).any(|pair| pair[0] != pair[1]).then_some(Limit::QuorumRestart)
 }
 
-/// A member that is closing keeps its vote until its accepted messages have arrived.
-fn has_resigned(h: &History, life: Incarnation, end: usize) -> bool {
+/// Returns whether the member gave up its vote before position `end`. A closing member keeps its
+/// vote until its accepted messages have arrived.
+fn has_resigned(h: &History, incarnation: Incarnation, end: usize) -> bool {
     let leaving =
         |w: &EventKind| matches!(w, EventKind::Trace(Trace::Membership { state: "leaving" }));
-    h.facts_of(life).any(|(i, f)| i < end && leaving(&f.what))
+    h.facts_of(incarnation).any(|(i, f)| i < end && leaving(&f.event))
 }
 
-fn has_asked_to_leave(h: &History, life: Incarnation, end: usize) -> bool {
-    h.leave_of(life).is_some_and(|i| i < end)
+fn has_asked_to_leave(h: &History, incarnation: Incarnation, end: usize) -> bool {
+    h.leave_of(incarnation).is_some_and(|i| i < end)
 }
 
-/// P3: at rest everybody takes its view for the primary one, unless the majority was lost.
+/// P3: at rest every member trusts its view to be primary, unless the majority was lost.
 fn undecided(h: &History, members: u64, trust: &[Trust]) -> Vec<Violation> {
     let has_primary =
-        h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::Primary { .. })));
+        h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })));
     let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary) else { return Vec::new() };
     let (at, limit) = (h.facts[rest].at, lost_majority(h, members));
-    let here =
+    let is_present =
         |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > rest) && !h.views_of(*l).is_empty();
-    let trusts = |l: &Incarnation| trust.iter().any(|t| t.life == *l && t.from <= at && at < t.to);
-    h.all_lives()
-        .filter(|l| here(l) && tally::violates("P3", trusts(l), limit))
+    let trusts =
+        |l: &Incarnation| trust.iter().any(|t| t.incarnation == *l && t.from <= at && at < t.to);
+    h.all_incarnations()
+        .filter(|l| is_present(l) && tally::violates("P3", trusts(l), limit))
         .map(|l| {
-            let text = format!("{} does not know its view for the primary one", h.name(l));
+            let text = format!("{} does not consider its view primary at rest", h.name(l));
             Violation::new("P3", text)
         })
         .collect()
@@ -342,60 +358,66 @@ fn undecided(h: &History, members: u64, trust: &[Trust]) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use rgroups_core::Duration;
 
-    fn says(h: &mut History, life: Incarnation, n: u64, creator: Incarnation, ms: u64) {
+    fn report_primary(
+        h: &mut History,
+        incarnation: Incarnation,
+        n: u64,
+        creator: Incarnation,
+        ms: u64,
+    ) {
         let view = ViewId { id: n, creator: id(creator) };
         let lasts = Duration::from_millis(ms);
-        push(h, life, EventKind::Trace(Trace::PrimaryFormed { view }));
+        push(h, incarnation, EventKind::Trace(Trace::PrimaryFormed { view }));
         push(
             h,
-            life,
+            incarnation,
             EventKind::Trace(Trace::Primary { view, primary_status: PrimaryStatus::Yes, lasts }),
         );
     }
 
     #[test]
-    fn trust_that_ends_in_time_breaks_nothing() {
+    fn consecutive_primary_views_pass() {
         let mut h = together();
-        says(&mut h, A, 3, A, 2);
-        says(&mut h, B, 3, A, 2);
+        report_primary(&mut h, A, 3, A, 2);
+        report_primary(&mut h, B, 3, A, 2);
         install(&mut h, B, 4, B, &[B, C]);
-        says(&mut h, B, 4, B, 2);
+        report_primary(&mut h, B, 4, B, 2);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
-    fn two_primary_views_at_a_time_break_p1() {
+    fn overlapping_primary_views_violate_p1() {
         let mut h = together();
-        says(&mut h, A, 3, A, 100);
+        report_primary(&mut h, A, 3, A, 100);
         install(&mut h, B, 4, B, &[B, C]);
-        says(&mut h, B, 4, B, 100);
+        report_primary(&mut h, B, 4, B, 100);
         assert_eq!(names(&check(&h, 3)), ["P1"]);
     }
 
     #[test]
-    fn a_primary_view_without_most_of_the_one_before_breaks_p2() {
+    fn primary_view_without_majority_violates_p2() {
         let mut h = together();
-        says(&mut h, A, 3, A, 1);
+        report_primary(&mut h, A, 3, A, 1);
         install(&mut h, C, 4, C, &[C]);
-        says(&mut h, C, 4, C, 1);
+        report_primary(&mut h, C, 4, C, 1);
         assert_eq!(names(&check(&h, 3)), ["P2"]);
     }
 
     #[test]
-    fn a_view_reported_after_its_successor_breaks_p2_only_if_it_is_trusted() {
+    fn late_reported_view_violates_p2_only_if_trusted() {
         for (trusted, expected) in [(false, vec![]), (true, vec!["P2"])] {
             let mut h = together();
-            says(&mut h, A, 3, A, 0);
+            report_primary(&mut h, A, 3, A, 0);
             install(&mut h, A, 4, A, &[A, B, C]);
             install(&mut h, B, 5, B, &[B, C]);
-            says(&mut h, B, 5, B, 0);
+            report_primary(&mut h, B, 5, B, 0);
             push(&mut h, A, EventKind::Trace(Trace::PrimaryFormed { view: view(4, A, &[A]).id }));
             if trusted {
-                says(&mut h, A, 4, A, 1);
+                report_primary(&mut h, A, 4, A, 1);
             }
             assert_eq!(names(&check(&h, 3)), expected);
         }
@@ -414,25 +436,25 @@ mod tests {
         ] {
             let mut h = together();
             (h.primary.policy, h.primary.quorum) = (policy, quorum);
-            says(&mut h, A, 3, A, 1);
+            report_primary(&mut h, A, 3, A, 1);
             install(&mut h, next[0], 4, next[0], next);
-            says(&mut h, next[0], 4, next[0], 1);
+            report_primary(&mut h, next[0], 4, next[0], 1);
             assert_eq!(check(&h, 3).is_empty(), allowed, "{policy:?} {next:?}");
         }
     }
 
     #[test]
-    fn processes_that_know_nothing_may_begin_anew() {
+    fn restarted_processes_may_begin_a_new_chain() {
         let mut h = trio();
         install(&mut h, A, 3, A, &[A]);
-        says(&mut h, A, 3, A, 1);
+        report_primary(&mut h, A, 3, A, 1);
         install(&mut h, B, 0, B, &[B, C]);
-        says(&mut h, B, 0, B, 1);
+        report_primary(&mut h, B, 0, B, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
-    fn only_a_static_quorum_that_needs_restarted_processes_begins_a_new_chain() {
+    fn only_static_quorum_with_restarts_forks_a_chain() {
         use PrimaryPolicy::{KeepMajority, StaticQuorum};
         let restarted = Uuid::new(7, 7);
         let first = view(3, A, &[A, B, C]);
@@ -452,60 +474,60 @@ mod tests {
     #[test]
     fn members_that_left_do_not_count_in_p2() {
         let mut h = together();
-        says(&mut h, A, 3, A, 1);
-        push(&mut h, A, EventKind::LeaveAsked);
-        push(&mut h, B, EventKind::LeaveAsked);
+        report_primary(&mut h, A, 3, A, 1);
+        push(&mut h, A, EventKind::LeaveRequested);
+        push(&mut h, B, EventKind::LeaveRequested);
         install(&mut h, C, 4, C, &[C]);
-        says(&mut h, C, 4, C, 1);
+        report_primary(&mut h, C, 4, C, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
-    fn who_agreed_and_left_before_the_last_one_agreed_counts_in_p2() {
+    fn member_that_left_after_agreeing_counts_in_p2() {
         let mut h = together();
-        says(&mut h, A, 3, A, 1);
+        report_primary(&mut h, A, 3, A, 1);
         install(&mut h, A, 4, A, &[A, B]);
-        push(&mut h, B, EventKind::LeaveAsked);
-        says(&mut h, A, 4, A, 1);
+        push(&mut h, B, EventKind::LeaveRequested);
+        report_primary(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
-    fn who_had_left_when_the_view_was_installed_does_not_count_in_p2() {
+    fn member_that_resigned_before_the_view_is_ignored_in_p2() {
         let mut h = together();
-        says(&mut h, A, 3, A, 1);
-        push(&mut h, B, EventKind::LeaveAsked);
+        report_primary(&mut h, A, 3, A, 1);
+        push(&mut h, B, EventKind::LeaveRequested);
         push(&mut h, B, EventKind::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
-        says(&mut h, A, 4, A, 1);
+        report_primary(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), ["P2"]);
     }
 
     #[test]
-    fn a_closing_member_that_has_not_resigned_counts_in_p2() {
+    fn closing_member_counts_in_p2_until_it_resigns() {
         let mut h = together();
-        says(&mut h, A, 3, A, 1);
-        push(&mut h, B, EventKind::LeaveAsked);
+        report_primary(&mut h, A, 3, A, 1);
+        push(&mut h, B, EventKind::LeaveRequested);
         install(&mut h, A, 4, A, &[A, B]);
-        says(&mut h, A, 4, A, 1);
+        report_primary(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
-    fn who_begins_anew_knows_nothing_of_those_that_go_on() {
+    fn new_chain_may_overlap_the_old_one() {
         let mut h = trio();
         install(&mut h, A, 3, A, &[A]);
-        says(&mut h, A, 3, A, 100);
+        report_primary(&mut h, A, 3, A, 100);
         install(&mut h, B, 0, B, &[B, C]);
-        says(&mut h, B, 0, B, 100);
+        report_primary(&mut h, B, 0, B, 100);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
-    fn a_crash_excuses_p3_only_if_it_took_the_majority() {
+    fn crash_exempts_p3_only_if_majority_is_lost() {
         for (crashed, expected) in [(&[C][..], vec!["P3"]), (&[B, C], vec![])] {
             let mut h = together();
-            says(&mut h, A, 3, A, 1);
+            report_primary(&mut h, A, 3, A, 1);
             crashed.iter().for_each(|l| push(&mut h, *l, EventKind::Died { power_off: false }));
             phase(&mut h, Phase::AtRest);
             assert_eq!(names(&check(&h, 3)), expected);
@@ -513,34 +535,34 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_view_of_another_chain_excuses_p3_only_if_it_could_have_become_primary() {
+    fn lost_view_of_other_chain_exempts_p3_only_if_eligible() {
         let [d, e, f, g] = [3, 4, 5, 6].map(Incarnation);
         for (lost, excused) in [(&[A, B, d][..], true), (&[A, g, d], false)] {
             let mut h = together();
-            for (life, name) in [(d, "D"), (e, "E"), (f, "F"), (g, "G")] {
-                add(&mut h, life, name);
+            for (incarnation, name) in [(d, "D"), (e, "E"), (f, "F"), (g, "G")] {
+                add(&mut h, incarnation, name);
             }
-            says(&mut h, A, 3, A, 1);
+            report_primary(&mut h, A, 3, A, 1);
             install(&mut h, d, 4, A, lost);
-            for life in [A, B, C, g] {
-                push(&mut h, life, EventKind::Died { power_off: false });
+            for incarnation in [A, B, C, g] {
+                push(&mut h, incarnation, EventKind::Died { power_off: false });
             }
             install(&mut h, e, 1, e, &[e, f]);
-            says(&mut h, e, 1, e, 1);
+            report_primary(&mut h, e, 1, e, 1);
             phase(&mut h, Phase::AtRest);
             assert_eq!(lost_majority(&h, 3).is_some(), excused, "{lost:?}");
         }
     }
 
     #[test]
-    fn joiners_are_bound_by_a_primary_view_that_they_were_not_in() {
+    fn earlier_primary_view_binds_joining_members() {
         let [d, e, f] = [3, 4, 5].map(Incarnation);
         for (crashed, excused) in [(&[A, B][..], true), (&[], false)] {
             let mut h = together();
-            says(&mut h, A, 3, A, 1);
+            report_primary(&mut h, A, 3, A, 1);
             push(&mut h, C, EventKind::Died { power_off: false });
-            for (life, name) in [(d, "D"), (e, "E"), (f, "F")] {
-                add(&mut h, life, name);
+            for (incarnation, name) in [(d, "D"), (e, "E"), (f, "F")] {
+                add(&mut h, incarnation, name);
             }
             install(&mut h, d, 4, A, &[A, B, d, e, f]);
             crashed.iter().for_each(|l| push(&mut h, *l, EventKind::Died { power_off: false }));
@@ -550,15 +572,15 @@ mod tests {
     }
 
     #[test]
-    fn members_that_left_do_not_excuse_p3_unless_no_quorum_ever_formed() {
+    fn leaves_exempt_p3_only_if_no_quorum_formed() {
         for (was_primary, expected) in [(true, vec!["P3"]), (false, vec![])] {
             let mut h = together();
             let (view, lasts) = (view(3, A, &[A]).id, Duration::ZERO);
             let primary_status = if was_primary { PrimaryStatus::Yes } else { PrimaryStatus::No };
             push(&mut h, A, EventKind::Trace(Trace::Primary { view, primary_status, lasts }));
-            for life in [B, C] {
-                push(&mut h, life, EventKind::LeaveAsked);
-                push(&mut h, life, EventKind::Left { confirmed: true });
+            for incarnation in [B, C] {
+                push(&mut h, incarnation, EventKind::LeaveRequested);
+                push(&mut h, incarnation, EventKind::Left { confirmed: true });
             }
             phase(&mut h, Phase::AtRest);
             assert_eq!(names(&check(&h, 3)), expected);
@@ -566,10 +588,10 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_never_knows_breaks_p3() {
+    fn member_without_primary_status_violates_p3() {
         let mut h = together();
-        says(&mut h, A, 3, A, 100);
-        says(&mut h, B, 3, A, 100);
+        report_primary(&mut h, A, 3, A, 100);
+        report_primary(&mut h, B, 3, A, 100);
         phase(&mut h, Phase::AtRest);
         assert_eq!(names(&check(&h, 3)), ["P3"]);
     }

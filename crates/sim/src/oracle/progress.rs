@@ -1,4 +1,5 @@
-//! B3 and B4: each side of a split gets on by itself, and no fault sets off a storm of views.
+//! Checks that each side of a partition converges on its own (B3), and that no fault causes a storm
+//! of views (B4).
 
 use super::bounds::Bounds;
 use super::convergence::alive_at;
@@ -11,92 +12,95 @@ use crate::network::Host;
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeSet;
 
-/// Checks B3 and B4 where the conditions have times.
+/// Checks B3 and B4 if the run has time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
-    let changes: Vec<&Fact> = h.facts.iter().filter(|f| is_change(&f.what)).collect();
+    let changes: Vec<&Fact> = h.facts.iter().filter(|f| is_change(&f.event)).collect();
     let mut found = storms(h, &changes, bounds);
     let faults = Faults::of(h);
     let mut cut: &[(Host, Host)] = &[];
     for (i, change) in changes.iter().enumerate() {
-        if let EventKind::Split(ways) = &change.what {
-            cut = ways;
+        if let EventKind::Split(links) = &change.event {
+            cut = links;
         }
         let deadline = change.at + bounds.view_change() + bounds.merge();
         let lasts = changes.get(i + 1).is_none_or(|next| next.at > deadline);
         let mut others = faults.spans().iter().filter(|s| s.kind != Kind::Split);
-        let hampered = others.any(|s| s.from <= deadline && s.to > change.at);
+        let other_fault = others.any(|s| s.from <= deadline && s.to > change.at);
         if !cut.is_empty() && lasts && is_within(h, deadline) {
-            found.extend(sides(h, cut, deadline, hampered));
+            found.extend(sides(h, cut, deadline, other_fault));
         }
     }
     found
 }
 
-/// Whether this may be the reason for views.
-fn is_change(what: &EventKind) -> bool {
+/// Returns whether the event can cause view changes.
+fn is_change(event: &EventKind) -> bool {
     matches!(
-        what,
+        event,
         EventKind::Started
-            | EventKind::LeaveAsked
+            | EventKind::LeaveRequested
             | EventKind::Died { .. }
             | EventKind::Frozen(_)
             | EventKind::Split(_)
     )
 }
 
-/// B3: those who reach each other, and nobody else, have one view of just themselves.
-fn sides(h: &History, cut: &[(Host, Host)], at: Time, hampered: bool) -> Vec<Violation> {
+/// B3: the members of each side of a partition share one view that contains exactly them.
+fn sides(h: &History, cut: &[(Host, Host)], at: Time, other_fault: bool) -> Vec<Violation> {
     let alive = alive_at(h, position_after(h, at));
-    let reaches =
-        |a: Incarnation, b: Incarnation| !cut.contains(&(h.lives[a.0].host, h.lives[b.0].host));
+    let reaches = |a: Incarnation, b: Incarnation| {
+        !cut.contains(&(h.incarnations[a.0].host, h.incarnations[b.0].host))
+    };
     let side = |a: Incarnation| -> Vec<Incarnation> {
         alive.iter().copied().filter(|b| reaches(a, *b)).collect()
     };
-    // With cuts of one direction, or of some pairs, there are no sides.
+    // Sides are undefined if the cut is one-way or affects only some pairs.
     let partial = !alive.iter().all(|a| side(*a).iter().all(|b| side(*b) == side(*a)));
     let limit = partial.then_some(Limit::PartialConnectivity);
-    let limit = limit.or(hampered.then_some(Limit::DeadlinesDuringFaults));
-    let is_settled = |life: Incarnation| {
-        let expected: BTreeSet<Uuid> = side(life).into_iter().map(|l| h.id(l)).collect();
-        let view = view_at(h, life, at);
-        side(life).into_iter().all(|l| view_at(h, l, at) == view)
+    let limit = limit.or(other_fault.then_some(Limit::DeadlinesDuringFaults));
+    let is_settled = |incarnation: Incarnation| {
+        let expected: BTreeSet<Uuid> = side(incarnation).into_iter().map(|l| h.id(l)).collect();
+        let view = view_at(h, incarnation, at);
+        side(incarnation).into_iter().all(|l| view_at(h, l, at) == view)
             && view.is_some_and(|v| expected == v.members.iter().copied().collect())
     };
-    let text = format!("is not in one view with its side of the split at {at}");
+    let text = format!("has not converged with its side of the partition at {at}");
     let unsettled = alive.iter().filter(|l| tally::violates("B3", is_settled(**l), limit));
     unsettled.map(|l| by(h, "B3", *l, &text)).collect()
 }
 
-/// B4: five views, and four for each change and each time that failure detection takes.
+/// B4: a member installs at most five views, plus four per change and four per elapsed failure
+/// detection period.
 fn storms(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
     let limit = |at: Time| {
         let rounds = at.since(Time::ZERO).div_duration_f64(bounds.detection) as usize;
         5 + 4 * (changes.partition_point(|f| f.at <= at) + rounds)
     };
-    let storm = |life| {
-        let times = h.views_of(life).into_iter().map(|(i, _)| h.facts[i].at);
+    let storm = |incarnation| {
+        let times = h.views_of(incarnation).into_iter().map(|(i, _)| h.facts[i].at);
         let (views, at) = (1..)
             .zip(times)
             .find(|(views, at)| tally::violates("B4", *views <= limit(*at), None))?;
-        Some(by(h, "B4", life, &format!("has installed {views} views at {at}")))
+        Some(by(h, "B4", incarnation, &format!("installed too many views: {views} by {at}")))
     };
-    h.all_lives().filter_map(storm).collect()
+    h.all_incarnations().filter_map(storm).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use rgroups_core::Duration;
 
-    /// C is cut off for so many seconds; A and B have a view without it.
+    /// Isolates C for `seconds`. A and B install a view without it, and C installs a view of
+    /// `of_c`.
     fn split(seconds: u64, of_c: &[Incarnation]) -> Vec<Violation> {
         let mut h = together();
-        let ways = [(0, 2), (2, 0), (1, 2), (2, 1)].map(|(a, b)| (Host(a), Host(b)));
+        let links = [(0, 2), (2, 0), (1, 2), (2, 1)].map(|(a, b)| (Host(a), Host(b)));
         let at = now(&h);
-        push_at(&mut h, at, None, EventKind::Split(ways.into()));
+        push_at(&mut h, at, None, EventKind::Split(links.into()));
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, B, 4, A, &[A, B]);
         install(&mut h, C, 4, C, of_c);
@@ -105,14 +109,14 @@ mod tests {
     }
 
     #[test]
-    fn a_side_that_keeps_a_member_of_the_other_breaks_b3() {
+    fn view_spanning_a_partition_violates_b3() {
         assert_eq!(split(48, &[C]), []);
         assert_eq!(split(47, &[C, B]), []);
         assert_eq!(names(&split(48, &[C, B])), ["B3"]);
     }
 
     #[test]
-    fn one_view_more_than_three_starts_explain_breaks_b4() {
+    fn too_many_views_violate_b4() {
         let mut h = trio();
         (0..17).for_each(|n| install(&mut h, A, n, A, &[A]));
         assert_eq!(check(&h, &conditions()), []);

@@ -1,8 +1,11 @@
-//! D2 and D3: in total order a change of the sequencer loses nothing, repeats nothing, and holds nobody
-//! up for long. That what was on its way arrives is C1 to C6, which are judged of ordered messages as
-//! of all others. What D2 adds: nobody delivers a message a second time, not even of a member that was
-//! excluded and came back; and those who go together from a view to one in which another member orders
-//! have the same part of the stream of the one that ordered before, whoever sent the messages.
+//! Checks that a sequencer change loses and duplicates no message (D2), and delays no send for long
+//! (D3).
+//!
+//! C1 to C6 apply to totally ordered messages too, and ensure that messages in flight arrive. D2
+//! adds two properties:
+//! - No message is delivered twice, even if its sender was excluded and has returned.
+//! - Members that move together to a view with a new sequencer have delivered the same part of the
+//!   old sequencer's stream, regardless of which members sent the messages.
 
 use super::faults::{Faults, is_within};
 use super::synchrony::sent_in;
@@ -18,9 +21,9 @@ use std::sync::Arc;
 /// Checks D2 and D3.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let mut found: Vec<Violation> = h.all_lives().flat_map(|l| repeated(h, l)).collect();
-    let mut together: BTreeMap<(ViewId, ViewId), Vec<Passage>> = BTreeMap::new();
-    for p in h.all_lives().flat_map(|l| passages(h, l)) {
+    let mut found: Vec<Violation> = h.all_incarnations().flat_map(|l| repeated(h, l)).collect();
+    let mut together: BTreeMap<(ViewId, ViewId), Vec<Transition>> = BTreeMap::new();
+    for p in h.all_incarnations().flat_map(|l| transitions(h, l)) {
         together.entry((p.view.id, p.next.id)).or_default().push(p);
     }
     let sent_in = sent_in(h);
@@ -31,7 +34,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             found.extend(group[i + 1..].iter().find_map(differs));
         }
     }
-    found.extend(held_up(h, c));
+    found.extend(delayed_sends(h, c));
     found
 }
 
@@ -40,34 +43,36 @@ fn is_ordered(h: &History, m: MessageId) -> bool {
     sent.to.is_none() && sent.ordered && sent.reliable
 }
 
-fn repeated(h: &History, life: Incarnation) -> Vec<Violation> {
+fn repeated(h: &History, incarnation: Incarnation) -> Vec<Violation> {
     let mut seen = BTreeSet::new();
-    let delivered = h.facts_of(life).filter_map(|(_, f)| match f.what {
+    let delivered = h.facts_of(incarnation).filter_map(|(_, f)| match f.event {
         EventKind::Delivered { message, multicast: true, .. } => Some(message),
         _ => None,
     });
-    let again =
+    let duplicates =
         delivered.filter(|m| is_ordered(h, *m) && tally::violates("D2", seen.insert(*m), None));
-    again.map(|m| delivery::violation(h, "D2", life, m, "ordered, delivered twice")).collect()
+    duplicates
+        .map(|m| delivery::violation(h, "D2", incarnation, m, "ordered message delivered twice"))
+        .collect()
 }
 
-/// One member's way from a view to one in which another member orders; the former one is gone.
-struct Passage {
-    life: Incarnation,
-    /// The view before.
+/// One member's transition from a view to the next one, which no longer contains the sequencer.
+struct Transition {
+    incarnation: Incarnation,
+    /// The view before `view`.
     came_from: Option<ViewId>,
     view: Arc<View>,
     next: Arc<View>,
-    /// What it delivered until then, and what of it in `view`.
+    /// The messages delivered before `next`. `within` is the subset delivered in `view`.
     before: BTreeSet<MessageId>,
     within: BTreeSet<MessageId>,
-    /// Why it need not agree with the others.
+    /// The limit under which this member may disagree with the others.
     limit: Option<Limit>,
 }
 
-fn passages(h: &History, life: Incarnation) -> Vec<Passage> {
-    let views = h.views_of(life);
-    let mut passages = Vec::new();
+fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
+    let views = h.views_of(incarnation);
+    let mut transitions = Vec::new();
     for (n, pair) in views.windows(2).enumerate() {
         let (view, next) = (&pair[0].1, &pair[1].1);
         if next.contains(view.coordinator()) || next.is_merge() {
@@ -75,8 +80,8 @@ fn passages(h: &History, life: Incarnation) -> Vec<Passage> {
         }
         let (mut before, mut within) = (BTreeSet::new(), BTreeSet::new());
         let mut limit = None;
-        for (i, f) in h.facts_of(life).take_while(|(i, _)| *i < pair[1].0) {
-            match &f.what {
+        for (i, f) in h.facts_of(incarnation).take_while(|(i, _)| *i < pair[1].0) {
+            match &f.event {
                 EventKind::Delivered { message, multicast: true, .. }
                     if is_ordered(h, *message) =>
                 {
@@ -93,104 +98,106 @@ fn passages(h: &History, life: Incarnation) -> Vec<Passage> {
         }
         let came_from = n.checked_sub(1).map(|before| views[before].1.id);
         let (view, next) = (Arc::clone(view), Arc::clone(next));
-        passages.push(Passage { life, came_from, view, next, before, within, limit });
+        transitions.push(Transition { incarnation, came_from, view, next, before, within, limit });
     }
-    passages
+    transitions
 }
 
-/// What one of the two has delivered in the view and the other one not before the next. Who came into
-/// the view from elsewhere is owed only what was sent in it.
+/// Reports a message that one member delivered in the view and the other did not deliver before the
+/// next view. If they entered the view from different views, only messages sent in it are required.
 fn difference(
     h: &History,
     c: &Conditions,
-    a: &Passage,
-    b: &Passage,
+    a: &Transition,
+    b: &Transition,
     sent_in: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
-    let as_one = a.came_from.is_some() && a.came_from == b.came_from;
-    let lack = |has: &Passage, lacks: &Passage| {
+    let same_origin = a.came_from.is_some() && a.came_from == b.came_from;
+    let lack = |has: &Transition, lacks: &Transition| {
         let violates = |m: &&MessageId| {
             let message = h.message(**m);
-            let whole = message.size as u64 <= c.frag_size;
-            let here = sent_in.get(*m) == Some(&lacks.view.id);
+            let unfragmented = message.size as u64 <= c.frag_size;
+            let sent_in_view = sent_in.get(*m) == Some(&lacks.view.id);
             // Without view synchrony, a lagging member can deliver in this view what the others
             // delivered before `lacks` joined.
-            let joined = h.views_of(lacks.life).first().map(|(_, v)| v.id.id);
+            let joined = h.views_of(lacks.incarnation).first().map(|(_, v)| v.id.id);
             let early = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
-            let merged = lacks.view.reunites(h.id(lacks.life), h.id(message.sender));
-            let as_one = as_one && !early && !merged;
+            let merged = lacks.view.reunites(h.id(lacks.incarnation), h.id(message.sender));
+            let same_origin = same_origin && !early && !merged;
             let limit = has.limit.or(lacks.limit);
-            let limit = limit.or((!(here || as_one && whole)).then_some(Limit::SentBeforeJoin));
-            let limit = limit.or(transfers.limit(lacks.life, **m, usize::MAX));
-            let holds = lacks.before.contains(*m) || transfers.covers(lacks.life, **m, usize::MAX);
-            (message.loopback || message.sender != lacks.life)
+            let limit = limit
+                .or((!(sent_in_view || same_origin && unfragmented))
+                    .then_some(Limit::SentBeforeJoin));
+            let limit = limit.or(transfers.limit(lacks.incarnation, **m, usize::MAX));
+            let holds =
+                lacks.before.contains(*m) || transfers.covers(lacks.incarnation, **m, usize::MAX);
+            (message.loopback || message.sender != lacks.incarnation)
                 && tally::violates("D2", holds, limit)
         };
         let m = has.within.iter().find(violates)?;
         Some(Violation::new(
             "D2",
             format!(
-                "between views {} and {} {} delivered #{} of {}, which {} had ordered, and {} did not",
+                "between views {} and {}, {} delivered #{} of {} (ordered by {}), but {} did not",
                 has.view.id.id,
                 has.next.id.id,
-                h.name(has.life),
+                h.name(has.incarnation),
                 m.0,
                 h.name(h.message(*m).sender),
                 h.name_of(has.view.coordinator()),
-                h.name(lacks.life)
+                h.name(lacks.incarnation)
             ),
         ))
     };
     lack(a, b).or_else(|| lack(b, a))
 }
 
-/// D3: a send that meets a change of the sequencer ends within the time of a view change, with the
-/// repair of a tail, and of a delivery. Each further fault makes the time begin anew.
-fn held_up(h: &History, c: &Conditions) -> Vec<Violation> {
+/// D3: a send that overlaps a sequencer change ends within the combined bounds of a view change,
+/// tail repair and delivery. Each further fault restarts the period.
+fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);
     let faults = Faults::of(h);
-    let fasting = fasting(h);
+    let slow_reads = slow_reads(h);
     let mut found = Vec::new();
-    for life in h.all_lives() {
-        let changes = changes(h, life);
+    for incarnation in h.all_incarnations() {
+        let changes = changes(h, incarnation);
         if changes.is_empty() {
             continue;
         }
-        let end = h.departure_of(life).map_or(Time(u64::MAX), |i| h.facts[i].at);
-        for (m, from, to) in sends(h, life) {
+        let end = h.departure_of(incarnation).map_or(Time(u64::MAX), |i| h.facts[i].at);
+        for (m, from, to) in sends(h, incarnation) {
             let deadline = faults.deadline(from, None, allowed);
             let since = Time(from.0.saturating_sub(bounds.merge().as_nanos() as u64));
-            let meets = changes.iter().any(|t| *t >= from && *t <= deadline);
-            if !meets || end <= deadline || !is_within(h, deadline) {
+            let overlaps = changes.iter().any(|t| *t >= from && *t <= deadline);
+            if !overlaps || end <= deadline || !is_within(h, deadline) {
                 continue;
             }
-            let slow_reader = fasting.iter().any(|(f, t)| *f <= deadline && *t >= since);
+            let slow_reader = slow_reads.iter().any(|(f, t)| *f <= deadline && *t >= since);
             if tally::violates("D3", to <= deadline, slow_reader.then_some(Limit::Backpressure)) {
-                let why =
-                    format!("sent at {from}, held up by a change of the sequencer until {to}");
-                found.push(delivery::violation(h, "D3", life, m, &why));
+                let why = format!("sent at {from}, delayed by a sequencer change until {to}");
+                found.push(delivery::violation(h, "D3", incarnation, m, &why));
             }
         }
     }
     found
 }
 
-/// When the member got another sequencer.
-fn changes(h: &History, life: Incarnation) -> Vec<Time> {
-    let views = h.views_of(life);
+/// Returns the times at which the member's sequencer changed.
+fn changes(h: &History, incarnation: Incarnation) -> Vec<Time> {
+    let views = h.views_of(incarnation);
     let change = |w: &[(usize, Arc<View>)]| {
         (w[0].1.coordinator() != w[1].1.coordinator()).then(|| h.facts[w[1].0].at)
     };
     views.windows(2).filter_map(change).collect()
 }
 
-/// The ordered multicasts of a member that end when they are admitted: from when to when.
-fn sends(h: &History, life: Incarnation) -> Vec<(MessageId, Time, Time)> {
+/// Returns the start and end times of the member's ordered multicasts that complete on admission.
+fn sends(h: &History, incarnation: Incarnation) -> Vec<(MessageId, Time, Time)> {
     let mut sends: BTreeMap<MessageId, (Time, Time)> = BTreeMap::new();
-    for (_, f) in h.facts_of(life) {
-        match f.what {
+    for (_, f) in h.facts_of(incarnation) {
+        match f.event {
             EventKind::Sent(m) if is_ordered(h, m) && h.message(m).sync.is_none() => {
                 sends.insert(m, (f.at, Time(u64::MAX)));
             }
@@ -203,15 +210,15 @@ fn sends(h: &History, life: Incarnation) -> Vec<(MessageId, Time, Time)> {
     sends.into_iter().map(|(m, (from, to))| (m, from, to)).collect()
 }
 
-/// When an application read slowly or not at all.
-fn fasting(h: &History) -> Vec<(Time, Time)> {
+/// Returns the periods in which an application read slowly or not at all.
+fn slow_reads(h: &History) -> Vec<(Time, Time)> {
     let mut spans: Vec<(Option<Incarnation>, Time, Time)> = Vec::new();
     for f in &h.facts {
-        if let EventKind::Consumes(rate) = f.what {
-            let open = spans.iter_mut().filter(|s| s.0 == f.life && s.2 == Time(u64::MAX));
+        if let EventKind::Consumes(rate) = f.event {
+            let open = spans.iter_mut().filter(|s| s.0 == f.incarnation && s.2 == Time(u64::MAX));
             open.for_each(|s| s.2 = f.at);
             if rate.is_some() {
-                spans.push((f.life, f.at, Time(u64::MAX)));
+                spans.push((f.incarnation, f.at, Time(u64::MAX)));
             }
         }
     }
@@ -220,7 +227,7 @@ fn fasting(h: &History) -> Vec<(Time, Time)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use rgroups_core::{Duration, OpResult};
 
@@ -228,8 +235,9 @@ mod tests {
         names(&check(h, &conditions()))
     }
 
-    /// C sends a message in the view that A orders, which is gone then; B has it, and C if `both`.
-    fn the_sequencer_is_gone(both: bool, unknown: bool) -> History {
+    /// C sends a message in a view whose sequencer, A, then departs. B delivers it in that view,
+    /// and so does C if `both`. C raises `FlushIncomplete` if `unknown`.
+    fn after_sequencer_departs(both: bool, unknown: bool) -> History {
         let mut h = together();
         let m = send(&mut h, C, None);
         deliver(&mut h, B, m);
@@ -247,18 +255,18 @@ mod tests {
     }
 
     #[test]
-    fn survivors_with_another_part_of_the_stream_break_d2() {
-        assert_eq!(found(&the_sequencer_is_gone(false, false)), ["D2"]);
+    fn different_sequencer_tails_violate_d2() {
+        assert_eq!(found(&after_sequencer_departs(false, false)), ["D2"]);
     }
 
     #[test]
-    fn survivors_with_the_same_part_or_that_do_not_know_break_nothing() {
-        assert!(found(&the_sequencer_is_gone(true, false)).is_empty());
-        assert!(found(&the_sequencer_is_gone(false, true)).is_empty());
+    fn equal_or_reported_sequencer_tails_pass() {
+        assert!(found(&after_sequencer_departs(true, false)).is_empty());
+        assert!(found(&after_sequencer_departs(false, true)).is_empty());
     }
 
     #[test]
-    fn a_view_in_which_the_same_member_orders_may_come_at_another_place() {
+    fn view_keeping_the_sequencer_is_not_compared() {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
@@ -268,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_before_a_joiner_came_it_is_not_owed() {
+    fn joining_member_may_lack_earlier_messages() {
         for sent_before in [true, false] {
             let mut h = trio();
             let old = send(&mut h, A, None);
@@ -282,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_comes_again_with_its_sender_breaks_d2() {
+    fn redelivery_after_sender_returns_violates_d2() {
         let mut h = together();
         let m = send(&mut h, C, None);
         deliver(&mut h, B, m);
@@ -293,8 +301,8 @@ mod tests {
         assert_eq!(found(&h), ["D2"]);
     }
 
-    /// B sends when A has died, gets another view, and its call ends so long after that.
-    fn a_send_that_ends_after(seconds: u64, and: impl Fn(&mut History)) -> Vec<&'static str> {
+    /// A crashes, B sends and installs a new view, and the send ends `seconds` later.
+    fn send_ending_after(seconds: u64, and: impl Fn(&mut History)) -> Vec<&'static str> {
         let mut h = together();
         push(&mut h, A, EventKind::Died { power_off: false });
         and(&mut h);
@@ -308,16 +316,16 @@ mod tests {
     }
 
     #[test]
-    fn a_send_that_a_change_of_the_sequencer_holds_up_for_too_long_breaks_d3() {
-        assert!(a_send_that_ends_after(20, |_| ()).is_empty());
-        assert_eq!(a_send_that_ends_after(40, |_| ()), ["D3"]);
+    fn send_delayed_by_sequencer_change_violates_d3() {
+        assert!(send_ending_after(20, |_| ()).is_empty());
+        assert_eq!(send_ending_after(40, |_| ()), ["D3"]);
     }
 
     #[test]
-    fn an_application_that_does_not_read_and_a_frozen_process_hold_up_whom_they_like() {
-        let fasts = |h: &mut History| push(h, C, EventKind::Consumes(Some(0)));
-        assert!(a_send_that_ends_after(40, fasts).is_empty());
+    fn slow_reader_or_paused_process_exempts_d3() {
+        let stops_reading = |h: &mut History| push(h, C, EventKind::Consumes(Some(0)));
+        assert!(send_ending_after(40, stops_reading).is_empty());
         let frozen = |h: &mut History| push(h, C, EventKind::Frozen(true));
-        assert!(a_send_that_ends_after(40, frozen).is_empty());
+        assert!(send_ending_after(40, frozen).is_empty());
     }
 }

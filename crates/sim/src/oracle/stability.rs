@@ -1,4 +1,4 @@
-//! G: stability and digests. Nothing is discarded that a member may still need.
+//! Checks stability and digests (G): no message is purged while a member may still need it.
 
 use super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -15,35 +15,38 @@ pub fn check(h: &History) -> Vec<Violation> {
     let mut purged: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     let mut delivered: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     for f in &h.facts {
-        let Some(life) = f.life else { continue };
-        match &f.what {
+        let Some(incarnation) = f.incarnation else { continue };
+        match &f.event {
             EventKind::PurgedTooEarly { .. } => {
-                let text = format!("{} {}", h.name(life), transcript::describe(&f.what, h));
+                let text = format!("{} {}", h.name(incarnation), transcript::describe(&f.event, h));
                 found.push(Violation::new("G1", text));
             }
             EventKind::Trace(Trace::Purged { of, upto }) => {
-                let before = purged.insert((life, *of), *upto).unwrap_or(i64::MIN);
+                let before = purged.insert((incarnation, *of), *upto).unwrap_or(i64::MIN);
                 tally::checked("G1", 1);
                 if tally::violates("G3", before <= *upto, None) {
-                    let (who, of) = (h.name(life), h.name_of(*of));
-                    let text = format!("{who} purged {of} up to {before}, then up to {upto}");
+                    let (name, of) = (h.name(incarnation), h.name_of(*of));
+                    let text = format!(
+                        "{name} purged the messages of {of} up to {before}, then up to {upto}"
+                    );
                     found.push(Violation::new("G3", text));
                 }
             }
-            // Windows start anew with the membership.
+            // The window of a member restarts if that member leaves the view and returns.
             EventKind::View(v) => {
-                purged.retain(|(l, m), _| *l != life || v.contains(*m));
-                delivered.retain(|(l, m), _| *l != life || v.contains(*m));
+                purged.retain(|(l, m), _| *l != incarnation || v.contains(*m));
+                delivered.retain(|(l, m), _| *l != incarnation || v.contains(*m));
             }
             EventKind::Windows(list) => {
                 for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
-                    let before = delivered.insert((life, g.peer), g.delivered);
+                    let before = delivered.insert((incarnation, g.peer), g.delivered);
                     tally::checked("G2", 1);
                     let shrank = before.is_some_and(|b| b > g.delivered);
                     if shrank || !(g.low <= g.delivered && g.delivered <= g.received) {
                         let text = format!(
-                            "{} of {} at {}: low {}, delivered {} (was {before:?}), received {}",
-                            h.name(life),
+                            "{} has an inconsistent window for {} at {}: \
+                             low {}, delivered {} (was {before:?}), received {}",
+                            h.name(incarnation),
                             h.name_of(g.peer),
                             f.at,
                             g.low,
@@ -62,7 +65,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use rgroups_core::stack::query::WindowGauge;
 
@@ -86,14 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_of_what_somebody_lacks_breaks_g1() {
+    fn premature_purge_violates_g1() {
         let mut h = together();
         push(&mut h, A, EventKind::PurgedTooEarly { of: id(B), upto: 5, behind: vec![(id(C), 4)] });
         assert_eq!(found(&h), ["G1"]);
     }
 
     #[test]
-    fn a_delivered_number_beyond_the_received_one_breaks_g2() {
+    fn delivered_above_received_seqno_violates_g2() {
         let mut h = together();
         push(&mut h, A, window(1, 3, 3));
         assert!(found(&h).is_empty());
@@ -102,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivered_number_that_shrinks_breaks_g2() {
+    fn decreasing_delivered_seqno_violates_g2() {
         let mut h = together();
         push(&mut h, A, window(1, 3, 3));
         push(&mut h, A, window(1, 2, 3));
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stability_that_goes_back_breaks_g3() {
+    fn regressing_stability_violates_g3() {
         let mut h = together();
         for upto in [5, 4] {
             push(&mut h, A, EventKind::Trace(Trace::Purged { of: id(B), upto }));

@@ -1,5 +1,7 @@
-//! I: calls for a state end in time, and a state and what is delivered after it are together what was
-//! multicast, each message once.
+//! Checks state transfer (I).
+//!
+//! A state request ends in time, and the state together with the later deliveries contains each
+//! multicast exactly once.
 
 use super::faults::{Faults, by};
 use super::{Limit, Violation, tally};
@@ -9,94 +11,107 @@ use crate::history::{EventKind, Fact, History, MessageId, Phase};
 use rgroups_core::{Duration, OpId, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A call for a state.
+/// A state request.
 struct Fetch<'a> {
     by: Incarnation,
     began: usize,
     within: Duration,
-    /// How it ended, and what the application was given just before.
+    /// The position and the result of the request's end. `taken` is the state that the application
+    /// received just before.
     ended: Option<(usize, &'a StateEnded)>,
     taken: Option<&'a [MessageId]>,
 }
 
-/// Checks I1 to I3. `ordered` says whether the stack has total order.
+/// Checks I1 to I3. `ordered` is whether the stack has total order.
 #[must_use]
 pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     let fetches = fetches(h);
     let faults = Faults::of(h);
-    let mut found: Vec<Violation> = h.all_lives().filter_map(|l| twice(h, l)).collect();
+    let mut found: Vec<Violation> = h.all_incarnations().filter_map(|l| duplicate(h, l)).collect();
     for f in &fetches {
         found.extend(in_time(h, f, &faults));
-        found.extend(given_at_rest(h, f));
-        found.extend(another_cut(h, f, &fetches));
+        found.extend(succeeds_at_rest(h, f));
+        found.extend(wrong_contents(h, f, &fetches));
     }
     let last: BTreeMap<Incarnation, &Fetch<'_>> =
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
     found.extend(last.values().filter_map(|f| gap(h, f, &fetches, ordered)));
     found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
-    found.extend((0..h.facts.len()).find_map(|i| needless_report(h, i, &fetches, ordered)));
+    found.extend((0..h.facts.len()).find_map(|i| false_report(h, i, &fetches, ordered)));
     found
 }
 
-/// I2: a member reports messages as missing from its state only if the state lacks that many of
-/// their sender. The history does not record which RPCs a state contains, so each counts as lacking.
-fn needless_report(
+/// I2: a member reports messages as missing from its state only if the state lacks that many
+/// messages of their sender. The history does not record which RPCs a state contains, so each RPC
+/// counts as lacking.
+fn false_report(
     h: &History,
     position: usize,
     fetches: &[Fetch<'_>],
     ordered: bool,
 ) -> Option<Violation> {
     let fact = &h.facts[position];
-    let EventKind::Trace(Trace::MissingFromState { from, count }) = fact.what else { return None };
-    let (life, sender) = (fact.life?, h.life_of(from)?);
-    let own = fetches.iter().filter(|f| f.by == life && f.began < position);
+    let EventKind::Trace(Trace::MissingFromState { from, count }) = fact.event else { return None };
+    let (incarnation, sender) = (fact.incarnation?, h.incarnation_of(from)?);
+    let own = fetches.iter().filter(|f| f.by == incarnation && f.began < position);
     let states: Vec<&[MessageId]> = own.filter_map(|f| f.taken).collect();
-    let is_lacking = |(_, f): &(usize, &Fact)| match f.what {
+    let is_lacking = |(_, f): &(usize, &Fact)| match f.event {
         EventKind::Sent(m) => h.message(m).to.is_none() && states.iter().any(|s| !s.contains(&m)),
-        EventKind::Calls(_) => !states.is_empty(),
+        EventKind::RpcStarted(_) => !states.is_empty(),
         _ => false,
     };
     let lacking = h.facts_of(sender).take_while(|(i, _)| *i < position).filter(is_lacking).count();
-    let text =
-        || format!("reports at {} that its state lacks messages of {}", fact.at, h.name(sender));
+    let text = || {
+        format!(
+            "wrongly reported at {} that its state lacks messages of {}",
+            fact.at,
+            h.name(sender)
+        )
+    };
     let holds = lacking as u64 >= count;
-    let latest = fetches.iter().rfind(|f| f.by == life && f.began < position && f.taken.is_some());
+    let latest =
+        fetches.iter().rfind(|f| f.by == incarnation && f.began < position && f.taken.is_some());
     let merge_is_held = |(i, f): (usize, &Fact)| {
         let during = |f: &Fetch<'_>| f.began < i && f.ended.is_none_or(|e| i < e.0);
-        matches!(&f.what, EventKind::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
+        matches!(&f.event, EventKind::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
             && latest.is_some_and(during)
     };
-    let twice = !holds && ordered && h.facts_of(life).any(merge_is_held);
-    tally::violates("I2", holds, twice.then_some(Limit::OrderedOnBothSides))
-        .then(|| by(h, "I2", life, &text()))
+    let duplicate = !holds && ordered && h.facts_of(incarnation).any(merge_is_held);
+    tally::violates("I2", holds, duplicate.then_some(Limit::OrderedOnBothSides))
+        .then(|| by(h, "I2", incarnation, &text()))
 }
 
-/// I3: of a state in parts no more waits for the application than the window allows. (That views and
-/// other transfers go on meanwhile is judged as in every run.)
+/// I3: the unread bytes of a streamed state never exceed the window. The other oracles check that
+/// views and other transfers make progress meanwhile.
 fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
-    let EventKind::StateUnread { bytes, window } = f.what else { return None };
-    let life = f.life.filter(|_| tally::violates("I3", bytes <= window, None))?;
-    Some(by(h, "I3", life, &format!("holds {bytes} bytes of a state at {}, of {window}", f.at)))
+    let EventKind::StateUnread { bytes, window } = f.event else { return None };
+    let incarnation = f.incarnation.filter(|_| tally::violates("I3", bytes <= window, None))?;
+    Some(by(
+        h,
+        "I3",
+        incarnation,
+        &format!("buffers {bytes} state bytes at {}, window {window}", f.at),
+    ))
 }
 
 fn fetches(h: &History) -> Vec<Fetch<'_>> {
     let mut fetches: BTreeMap<(Incarnation, OpId), Fetch<'_>> = BTreeMap::new();
     let mut taken: BTreeMap<Incarnation, &[MessageId]> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
-        let Some(life) = f.life else { continue };
-        match &f.what {
+        let Some(incarnation) = f.incarnation else { continue };
+        match &f.event {
             EventKind::FetchesState(op, within) => {
                 let (began, within) = (i, *within);
-                let fetch = Fetch { by: life, began, within, ended: None, taken: None };
-                fetches.insert((life, *op), fetch);
+                let fetch = Fetch { by: incarnation, began, within, ended: None, taken: None };
+                fetches.insert((incarnation, *op), fetch);
             }
             EventKind::StateTaken(known) => {
-                taken.insert(life, known);
+                taken.insert(incarnation, known);
             }
             EventKind::StateFetched(op, end) => {
-                if let Some(fetch) = fetches.get_mut(&(life, *op)) {
+                if let Some(fetch) = fetches.get_mut(&(incarnation, *op)) {
                     fetch.ended = Some((i, end));
-                    fetch.taken = taken.remove(&life);
+                    fetch.taken = taken.remove(&incarnation);
                 }
             }
             _ => {}
@@ -107,75 +122,85 @@ fn fetches(h: &History) -> Vec<Fetch<'_>> {
 
 impl Fetch<'_> {
     fn violation(&self, h: &History, invariant: &'static str, text: &str) -> Violation {
-        by(h, invariant, self.by, &format!("state asked for at {}: {text}", h.facts[self.began].at))
+        by(
+            h,
+            invariant,
+            self.by,
+            &format!("requested a state at {}: {text}", h.facts[self.began].at),
+        )
     }
 
-    /// Who gave it.
+    /// Returns the provider of the state, if the request succeeded.
     fn provider(&self, h: &History) -> Option<Incarnation> {
         match self.ended? {
-            (_, StateEnded::Given(provider, _)) => h.life_of(*provider),
+            (_, StateEnded::Received(provider, _)) => h.incarnation_of(*provider),
             _ => None,
         }
     }
 
-    /// The moments between `since` and the end of the call at which that member was asked.
-    fn asked(&self, h: &History, provider: Incarnation, since: usize) -> Vec<usize> {
+    /// Returns the positions between `since` and the end of the request at which `provider`
+    /// received a state request from this requester.
+    fn requests(&self, h: &History, provider: Incarnation, since: usize) -> Vec<usize> {
         let end = self.ended.map_or(usize::MAX, |(i, _)| i);
-        let reader = h.id(self.by);
-        let asked = h.facts_of(provider).filter(|(i, f)| {
+        let requester = h.id(self.by);
+        let requests = h.facts_of(provider).filter(|(i, f)| {
             (since..end).contains(i)
-                && matches!(f.what, EventKind::StateRequested(by) if by == reader)
+                && matches!(f.event, EventKind::StateRequested(by) if by == requester)
         });
-        asked.map(|(i, _)| i).collect()
+        requests.map(|(i, _)| i).collect()
     }
 
-    /// The first position from `since` on at which the provider was asked and had exactly this state.
+    /// Returns the first position from `since` on at which the provider received a request and had
+    /// exactly this state.
     fn cut(&self, h: &History, since: usize) -> Option<usize> {
         let (provider, taken) = (self.provider(h)?, self.taken?);
-        self.asked(h, provider, since).into_iter().find(|i| known(h, provider, *i) == taken)
+        self.requests(h, provider, since).into_iter().find(|i| known(h, provider, *i) == taken)
     }
 
-    /// The start of the unbroken series of failed requests that this one repeats, or its own start.
+    /// Returns the start of the unbroken series of failed requests that this one repeats, or its
+    /// own start.
     fn first_attempt(&self, fetches: &[Fetch<'_>]) -> usize {
         let earlier = fetches.iter().filter(|f| f.by == self.by && f.began < self.began);
         earlier.rev().take_while(|f| f.taken.is_none()).last().map_or(self.began, |f| f.began)
     }
 }
 
-/// I1: no call lasts longer than its time; but who does not run cannot notice.
+/// I1: a state request ends by its timeout, unless the requester is paused.
 fn in_time(h: &History, fetch: &Fetch<'_>, faults: &Faults) -> Option<Violation> {
-    // The time begins when there is a view.
-    let outside = h.facts_of(fetch.by).find(|(_, f)| matches!(f.what, EventKind::View(_)))?.0;
-    let began = h.facts[fetch.began.max(outside)].at;
+    // The timeout starts no earlier than the first view.
+    let first_view = h.facts_of(fetch.by).find(|(_, f)| matches!(f.event, EventKind::View(_)))?.0;
+    let began = h.facts[fetch.began.max(first_view)].at;
     let ended = match (fetch.ended, h.departure_of(fetch.by)) {
         (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
         (None, None) => h.facts.last()?.at,
     };
-    let text = || format!("not over at {ended}, for {:?}", fetch.within);
+    let text = || format!("still pending at {ended}, timeout {:?}", fetch.within);
     let late = faults.is_late(h, "I1", fetch.by, began..ended, fetch.within);
     late.then(|| fetch.violation(h, "I1", &text()))
 }
 
-/// I1: where nothing is wrong, there is a state; a member that is alone is told that there is none.
-fn given_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
+/// I1: without faults, a request yields a state. A sole member is notified that there is no
+/// provider.
+fn succeeds_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     if fetch.began < h.phase(Phase::FinalRound)? {
         return None;
     }
     let view = h.views_of(fetch.by).into_iter().rfind(|(i, _)| *i < fetch.began);
-    let right = match view.is_some_and(|(_, v)| v.members.len() == 1) {
-        true => matches!(fetch.ended, Some((_, StateEnded::Nobody))),
+    let correct = match view.is_some_and(|(_, v)| v.members.len() == 1) {
+        true => matches!(fetch.ended, Some((_, StateEnded::NoOtherMember))),
         false => fetch.provider(h).is_some(),
     };
-    let how = fetch.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
-    let text = format!("nothing is wrong, and it ended with {how}");
-    tally::violates("I1", right, None).then(|| fetch.violation(h, "I1", &text))
+    let outcome = fetch.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
+    let text = format!("ended with {outcome} although no fault was active");
+    tally::violates("I1", correct, None).then(|| fetch.violation(h, "I1", &text))
 }
 
-/// What the application of a member knew at a moment: states that it was given, and what was delivered since.
+/// Returns the multicasts that a member's application had before position `until`: its last state
+/// and the deliveries since.
 fn known(h: &History, l: Incarnation, until: usize) -> Vec<MessageId> {
     let mut known = Vec::new();
     for (_, f) in h.facts_of(l).take_while(|(i, _)| *i < until) {
-        match &f.what {
+        match &f.event {
             EventKind::Delivered { message, multicast: true, .. } => known.push(*message),
             EventKind::StateTaken(state) => known = state.to_vec(),
             _ => {}
@@ -184,28 +209,33 @@ fn known(h: &History, l: Incarnation, until: usize) -> Vec<MessageId> {
     known
 }
 
-/// I2: the state is what its provider knew when it was asked.
-fn another_cut(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
+/// I2: the state equals the provider's multicasts at the time it received the request.
+fn wrong_contents(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
     let provider = fetch.provider(h).filter(|_| fetch.taken.is_some())?;
     let holds = fetch.cut(h, fetch.began).is_some();
     let late = !holds && fetch.cut(h, fetch.first_attempt(fetches)).is_some();
     if !tally::violates("I2", holds, late.then_some(Limit::LateStateResponse)) {
         return None;
     }
-    let text = format!("{} did not know just that when it was asked", h.name(provider));
+    let text = format!("the state does not match the deliveries of provider {}", h.name(provider));
     Some(fetch.violation(h, "I2", &text))
 }
 
-/// I2: nothing is both in a state and delivered after it.
-fn twice(h: &History, l: Incarnation) -> Option<Violation> {
+/// I2: no message is both in a state and delivered after it.
+fn duplicate(h: &History, l: Incarnation) -> Option<Violation> {
     let mut known: BTreeSet<MessageId> = BTreeSet::new();
     for (_, f) in h.facts_of(l) {
-        match &f.what {
+        match &f.event {
             EventKind::StateTaken(state) => known = state.iter().copied().collect(),
             EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).reliable && !known.insert(*message) =>
             {
-                return Some(by(h, "I2", l, &format!("#{} twice, at {}", message.0, f.at)));
+                return Some(by(
+                    h,
+                    "I2",
+                    l,
+                    &format!("received #{} twice, at {}", message.0, f.at),
+                ));
             }
             _ => {}
         }
@@ -213,7 +243,8 @@ fn twice(h: &History, l: Incarnation) -> Option<Violation> {
     None
 }
 
-/// I2: what the provider delivered after the cut the reader knows too, if both stayed in one group.
+/// I2: the requester also has every multicast that the provider delivered after the cut, if both
+/// stayed in one group.
 fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> Option<Violation> {
     let rest = h.phase(Phase::AtRest)?;
     let provider = fetch.provider(h)?;
@@ -225,23 +256,24 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
     let limit = both.iter().find_map(|l| disturbance(h, *l, cut..rest));
     let has: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
     let later = h.facts_of(provider).skip_while(|(i, _)| *i < cut).take_while(|(i, _)| *i < rest);
-    let lacking = later.filter_map(|(_, f)| match &f.what {
+    let lacking = later.filter_map(|(_, f)| match &f.event {
         EventKind::Delivered { message, multicast: true, .. } => Some(*message),
         _ => None,
     });
-    // What the reader sends itself it need not be given.
+    // The requester need not receive its own multicasts.
     let due = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
-    // The reader delivered it before the state, and reported the loss when it was ordered again.
+    // The requester delivered the message before the state, and reported the loss when the message
+    // was ordered again.
     let undone = |m: &MessageId| {
         let own = || h.facts_of(fetch.by).take_while(|(i, _)| *i < rest);
         let delivered = own().any(|(i, f)| {
             i < fetch.began
-                && matches!(f.what, EventKind::Delivered { message, .. } if message == *m)
+                && matches!(f.event, EventKind::Delivered { message, .. } if message == *m)
         });
         let sender = h.id(h.message(*m).sender);
         let reported = own().any(|(i, f)| {
             i > cut
-                && matches!(f.what, EventKind::Trace(Trace::MissingFromState { from, .. }) if from == sender)
+                && matches!(f.event, EventKind::Trace(Trace::MissingFromState { from, .. }) if from == sender)
         });
         (ordered && delivered && reported).then_some(Limit::OrderedOnBothSides)
     };
@@ -250,13 +282,14 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
         tally::violates("I2", has.contains(m), limit)
     };
     let m = { lacking }.find(|m| due(m) && is_lost(m))?;
-    let text = format!("#{} is neither in it nor delivered after it", m.0);
+    let text = format!("#{} is neither in the state nor delivered after it", m.0);
     Some(fetch.violation(h, "I2", &text))
 }
 
-/// The limit under which a member may deliver other multicasts than the rest `during` these positions.
+/// Returns the limit under which a member may deliver different multicasts than the others `during`
+/// these positions.
 fn disturbance(h: &History, l: Incarnation, during: std::ops::Range<usize>) -> Option<Limit> {
-    h.facts_of(l).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.what {
+    h.facts_of(l).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.event {
         EventKind::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
         EventKind::Rejoining(_) => Some(Limit::SeparatedMembers),
         EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Limit::UnknownTail),
@@ -269,12 +302,12 @@ fn disturbance(h: &History, l: Incarnation, during: std::ops::Range<usize>) -> O
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{A, B, deliver, id, names, phase, push, push_at, send, together};
+    use super::super::fixtures::{A, B, deliver, id, names, phase, push, push_at, send, together};
     use super::*;
     use rgroups_core::Time;
 
     #[test]
-    fn a_full_window_passes_and_one_byte_more_breaks_i3() {
+    fn state_bytes_beyond_the_window_violate_i3() {
         let mut h = together();
         push(&mut h, B, EventKind::StateUnread { bytes: 100, window: 100 });
         assert_eq!(check(&h, false), []);
@@ -282,8 +315,8 @@ mod tests {
         assert_eq!(names(&check(&h, false)), ["I3"]);
     }
 
-    /// B asks for the state of A, which knows one message when it is asked; B is given `state`,
-    /// and then `happens` what happens until all is at rest.
+    /// B requests the state of A, which has delivered one message, and receives `state`. Then
+    /// `happens` runs, and the run comes to rest.
     fn given(
         state: impl Fn(MessageId) -> Vec<MessageId>,
         happens: impl FnOnce(&mut History, MessageId),
@@ -294,14 +327,14 @@ mod tests {
         push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
         push(&mut h, A, EventKind::StateRequested(id(B)));
         push(&mut h, B, EventKind::StateTaken(state(m).into()));
-        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Given(id(A), 1)));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Received(id(A), 1)));
         happens(&mut h, m);
         phase(&mut h, Phase::AtRest);
         check(&h, false)
     }
 
     #[test]
-    fn a_state_and_what_comes_after_it_break_nothing() {
+    fn state_followed_by_later_messages_passes() {
         let found = given(
             |m| vec![m],
             |h, _| {
@@ -314,22 +347,22 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_its_provider_did_not_have_breaks_i2() {
+    fn state_differing_from_provider_violates_i2() {
         assert_eq!(names(&given(|_| Vec::new(), |_, _| {})), ["I2"]);
     }
 
     #[test]
-    fn what_is_in_the_state_and_delivered_breaks_i2() {
+    fn redelivery_of_state_contents_violates_i2() {
         assert_eq!(names(&given(|m| vec![m], |h, m| deliver(h, B, m))), ["I2"]);
     }
 
     #[test]
-    fn a_report_of_a_message_that_the_state_contains_breaks_i2() {
+    fn false_missing_report_violates_i2() {
         let report = EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 });
         assert_eq!(names(&given(|m| vec![m], |h, _| push(h, B, report))), ["I2"]);
     }
 
-    /// A delivers one more message than B is given.
+    /// A delivers one more message than B receives.
     fn lacks_one(between: impl FnOnce(&mut History)) -> Vec<Violation> {
         given(
             |m| vec![m],
@@ -342,14 +375,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_in_the_state_nor_delivered_breaks_i2_unless_they_were_apart() {
+    fn gap_after_state_violates_i2_unless_exempt() {
         assert_eq!(names(&lacks_one(|_| {})), ["I2"]);
         let unknown = EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] });
         assert!(lacks_one(|h| push(h, B, unknown)).is_empty());
         assert!(lacks_one(|h| push(h, B, EventKind::Died { power_off: false })).is_empty());
     }
 
-    /// B asks for a state for a second, and it ends so long after, if it does.
+    /// B requests a state with a timeout of one second. The request ends after `millis`, or never.
     fn ends_after(millis: Option<u64>, frozen: bool) -> Vec<Violation> {
         let mut h = together();
         push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
@@ -362,26 +395,31 @@ mod tests {
             if frozen {
                 push_at(&mut h, at, Some(B), EventKind::Frozen(false));
             }
-            push_at(&mut h, at, Some(B), EventKind::StateFetched(OpId(1), StateEnded::Nobody));
+            push_at(
+                &mut h,
+                at,
+                Some(B),
+                EventKind::StateFetched(OpId(1), StateEnded::NoOtherMember),
+            );
         }
         push_at(&mut h, began + Duration::from_secs(60), Some(A), EventKind::Consumes(None));
         check(&h, false)
     }
 
     #[test]
-    fn a_call_for_a_state_that_outlives_its_time_breaks_i1() {
+    fn late_state_request_violates_i1() {
         assert!(ends_after(Some(1_020), false).is_empty());
         assert_eq!(names(&ends_after(Some(1_100), false)), ["I1"]);
         assert_eq!(names(&ends_after(None, false)), ["I1"]);
-        assert!(ends_after(Some(1_100), true).is_empty(), "it did not run");
+        assert!(ends_after(Some(1_100), true).is_empty(), "the process was paused");
     }
 
     #[test]
-    fn a_call_that_ends_without_a_state_though_nothing_is_wrong_breaks_i1() {
+    fn failed_state_request_without_faults_violates_i1() {
         let mut h = together();
         phase(&mut h, Phase::FinalRound);
         push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
-        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Nobody));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::NoOtherMember));
         assert_eq!(names(&check(&h, false)), ["I1"]);
     }
 }

@@ -1,4 +1,5 @@
-//! H: synchronous sends end in time, say who has what, and it is true.
+//! Checks synchronous sends (H1 to H4): they end in time, and their outcome states accurately which
+//! members have the message.
 
 use super::bounds::Bounds;
 use super::faults::{Faults, is_within};
@@ -12,8 +13,8 @@ use rgroups_core::{Duration, OpResult, SyncLevel, Time, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A call, whether it ended or not.
-struct Wait {
+/// A synchronous send, pending or ended.
+struct SyncSend {
     message: MessageId,
     sender: Incarnation,
     level: SyncLevel,
@@ -22,8 +23,8 @@ struct Wait {
     ended: Option<usize>,
 }
 
-/// A call that ended with an outcome.
-struct Call<'a> {
+/// A synchronous send that ended with an outcome.
+struct Ended<'a> {
     message: MessageId,
     sender: Incarnation,
     level: SyncLevel,
@@ -32,57 +33,57 @@ struct Call<'a> {
     to: usize,
 }
 
-impl Call<'_> {
+impl Ended<'_> {
     fn key(&self) -> (MessageId, Incarnation) {
         (self.message, self.sender)
     }
 }
 
-/// Checks H1 to H3, and H4 where the conditions have times.
+/// Checks H1 to H3, and H4 if the run has time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
-    let taken = taken(h);
+    let taken = progress(h);
     let arrived = first_deliveries(h);
     let mut found = Vec::new();
     for wait in waits(h) {
         found.extend(in_time(h, &wait, &faults));
         let Some(bounds) = &c.bounds else { continue };
-        let Some(calm) = calm_from(h, c) else { continue };
-        let limits = Limits { faults: &faults, bounds, calm };
+        let Some(lossless) = lossless_from(h, c) else { continue };
+        let limits = Limits { faults: &faults, bounds, lossless };
         let until = arrived.get(&wait.message).copied();
-        found.extend(outlasts_all(h, &wait, &taken, until, &limits));
+        found.extend(outlives_receivers(h, &wait, &taken, until, &limits));
     }
-    for call in calls(h) {
-        found.extend(is_true(h, &call, &taken));
+    for ended_send in ended_sends(h) {
+        found.extend(acks_are_accurate(h, &ended_send, &taken));
         tally::checked("H3", 1);
-        found.extend(names_the_right_ones(h, &call, arrived.get(&call.message).copied()));
+        found.extend(lists_addressees(h, &ended_send, arrived.get(&ended_send.message).copied()));
     }
     found
 }
 
-fn waits(h: &History) -> Vec<Wait> {
+fn waits(h: &History) -> Vec<SyncSend> {
     let mut ends = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
-        if let EventKind::Resolved(m, _) = &f.what {
+        if let EventKind::Resolved(m, _) = &f.event {
             ends.entry(*m).or_insert(i);
         }
     }
     let begun = h.facts.iter().enumerate().filter_map(|(from, f)| {
-        let EventKind::Sent(message) = f.what else { return None };
+        let EventKind::Sent(message) = f.event else { return None };
         let sent = h.message(message);
         let (level, timeout) = sent.sync?;
         let ended = ends.get(&message).copied();
-        Some(Wait { message, sender: sent.sender, level, timeout, from, ended })
+        Some(SyncSend { message, sender: sent.sender, level, timeout, from, ended })
     });
     begun.collect()
 }
 
-fn calls(h: &History) -> Vec<Call<'_>> {
+fn ended_sends(h: &History) -> Vec<Ended<'_>> {
     let mut began = BTreeMap::new();
-    let mut calls = Vec::new();
+    let mut ended_sends = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
-        match &f.what {
+        match &f.event {
             EventKind::Sent(m) => {
                 began.insert(*m, i);
             }
@@ -92,15 +93,15 @@ fn calls(h: &History) -> Vec<Call<'_>> {
                     continue;
                 };
                 let (message, sender, from) = (*m, sent.sender, *from);
-                calls.push(Call { message, sender, level, outcome, from, to: i });
+                ended_sends.push(Ended { message, sender, level, outcome, from, to: i });
             }
             _ => {}
         }
     }
-    calls
+    ended_sends
 }
 
-/// When which application was given a message, and when it had consumed it.
+/// The positions at which each member delivered and consumed each message.
 #[derive(Default)]
 struct Progress {
     delivered: BTreeMap<(Uuid, MessageId), usize>,
@@ -108,21 +109,21 @@ struct Progress {
     transfers: Transfers,
 }
 
-fn taken(h: &History) -> Progress {
+fn progress(h: &History) -> Progress {
     let mut p = Progress { transfers: Transfers::of(h), ..Progress::default() };
     for (i, f) in h.facts.iter().enumerate() {
-        let Some(life) = f.life else { continue };
-        match &f.what {
+        let Some(incarnation) = f.incarnation else { continue };
+        match &f.event {
             EventKind::Delivered { message, .. } => {
-                p.delivered.entry((h.id(life), *message)).or_insert(i);
+                p.delivered.entry((h.id(incarnation), *message)).or_insert(i);
             }
             EventKind::Taken(message) => {
-                p.taken.entry((h.id(life), *message)).or_insert(i);
+                p.taken.entry((h.id(incarnation), *message)).or_insert(i);
             }
             EventKind::StateTaken(state) => {
                 for message in state.iter() {
-                    p.delivered.entry((h.id(life), *message)).or_insert(i);
-                    p.taken.entry((h.id(life), *message)).or_insert(i);
+                    p.delivered.entry((h.id(incarnation), *message)).or_insert(i);
+                    p.taken.entry((h.id(incarnation), *message)).or_insert(i);
                 }
             }
             _ => {}
@@ -131,19 +132,20 @@ fn taken(h: &History) -> Progress {
     p
 }
 
-/// When each message was delivered for the first time: by then it had left.
+/// Returns the time of the first delivery of each message, which is an upper bound on the time of
+/// its transmission.
 fn first_deliveries(h: &History) -> BTreeMap<MessageId, Time> {
     let mut first = BTreeMap::new();
     for f in &h.facts {
-        if let EventKind::Delivered { message, .. } = f.what {
+        if let EventKind::Delivered { message, .. } = f.event {
             first.entry(message).or_insert(f.at);
         }
     }
     first
 }
 
-/// H1: no call lasts longer than its time.
-fn in_time(h: &History, wait: &Wait, faults: &Faults) -> Option<Violation> {
+/// H1: a synchronous send ends by its timeout.
+fn in_time(h: &History, wait: &SyncSend, faults: &Faults) -> Option<Violation> {
     let timeout = wait.timeout?;
     let began = h.facts[wait.from].at;
     let ended = match (wait.ended, h.end_of(wait.sender)) {
@@ -151,68 +153,73 @@ fn in_time(h: &History, wait: &Wait, faults: &Faults) -> Option<Violation> {
         (None, None) => h.facts.last()?.at,
     };
     let late = faults.is_late(h, "H1", wait.sender, began..ended, timeout);
-    late.then(|| violation(h, (wait.message, wait.sender), "H1", "returned after its time".into()))
+    late.then(|| violation(h, (wait.message, wait.sender), "H1", "exceeded its timeout".into()))
 }
 
-/// What H4 counts with.
+/// The inputs to the deadline of H4.
 struct Limits<'a> {
     faults: &'a Faults,
     bounds: &'a Bounds,
-    /// From here on the network loses nothing.
-    calm: Time,
+    /// The time from which the network drops no packets.
+    lossless: Time,
 }
 
-/// `None`: it never stops losing packets.
-fn calm_from(h: &History, c: &Conditions) -> Option<Time> {
+/// Returns the time from which the network drops no packets, or `None` if the loss never ends.
+fn lossless_from(h: &History, c: &Conditions) -> Option<Time> {
     match c.loss > 0.0 {
         true => h.phase(Phase::Healed).map(|i| h.facts[i].at),
         false => Some(Time::ZERO),
     }
 }
 
-/// H4: when everybody has the message or is gone, or the sender leaves, the call ends within the time
-/// of a view change, faults apart; and no call outlives the leave of its sender.
-fn outlasts_all(
+/// H4: once every receiver has the message or has departed, or the sender is leaving, the send ends
+/// within the time of a view change, extended by faults. No send is pending after its sender has
+/// left.
+fn outlives_receivers(
     h: &History,
-    wait: &Wait,
+    wait: &SyncSend,
     p: &Progress,
     arrived: Option<Time>,
     limits: &Limits<'_>,
 ) -> Option<Violation> {
     let broken = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
-    let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.what, EventKind::Left { .. }));
+    let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
     if left.is_some_and(|(i, _)| i > wait.from && wait.ended.is_none_or(|e| e > i)) {
-        return broken("did not end before its sender had left".into());
+        return broken("still pending when its sender left".into());
     }
-    let leaves = h.facts_of(wait.sender).find(|(_, f)| matches!(f.what, EventKind::LeaveAsked));
+    let leaves =
+        h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
     let leaves = leaves.map(|(i, _)| i.max(wait.from));
     let since = settled(h, wait, p, arrived).into_iter().chain(leaves).min()?;
     let since = h.facts[since].at;
-    // The same time as for a view without who failed: the call ends with that view.
+    // The bound is that for excluding a failed member, because that view change ends the send.
     let allowed = limits.bounds.view_change() + limits.bounds.merge_timeout + TAIL_REPAIR;
-    let deadline = limits.faults.deadline(since.max(limits.calm), None, allowed);
+    let deadline = limits.faults.deadline(since.max(limits.lossless), None, allowed);
     let gone = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
     let ended = wait.ended.is_some_and(|i| h.facts[i].at <= deadline);
     if !ended && (gone || !is_within(h, deadline)) || !tally::violates("H4", ended, None) {
         return None;
     }
-    broken(format!("has nobody to wait for since {since} and has not ended at {deadline}"))
+    broken(format!("still pending at {deadline}, with no member to wait for since {since}"))
 }
 
-/// From where on everybody whom the call may wait for has the message, as its level says, or is gone.
-fn settled(h: &History, wait: &Wait, p: &Progress, arrived: Option<Time>) -> Option<usize> {
+/// Returns the position from which every member that the send may wait for has departed or has the
+/// message, as the level requires.
+fn settled(h: &History, wait: &SyncSend, p: &Progress, arrived: Option<Time>) -> Option<usize> {
     let until = arrived.unwrap_or(Time(u64::MAX));
     let views = views_from(h, wait.sender, wait.from, Time(u64::MAX));
     let (own, sent) = (h.id(wait.sender), h.message(wait.message));
     let mut last = wait.from;
     let possible = views.iter().take_while(|(i, _)| *i < wait.from || h.facts[*i].at <= until);
-    let whom: BTreeSet<Uuid> = possible.flat_map(|(_, v)| asked(h, wait.message, v)).collect();
-    for m in whom {
+    let awaited: BTreeSet<Uuid> =
+        possible.flat_map(|(_, v)| addressees(h, wait.message, v)).collect();
+    for m in awaited {
         let key = (m, wait.message);
-        // Its own copy counts when it comes back, unless the sender is one of those that are named.
+        // The sender's loopback copy counts on delivery, unless the sender is an explicit
+        // destination.
         let consumes = wait.level == SyncLevel::OnDeliver && (m != own || sent.to.is_some());
         let has = if consumes { p.taken.get(&key) } else { p.delivered.get(&key) };
-        let end = h.life_of(m).and_then(|l| h.end_of(l));
+        let end = h.incarnation_of(m).and_then(|l| h.end_of(l));
         let member = views.iter().skip_while(|(_, v)| !v.contains(m)).skip(1);
         let mut out = member.filter(|(_, v)| !v.contains(m) || v.reunites(own, m));
         let out = out.next().map(|(i, _)| *i);
@@ -221,17 +228,17 @@ fn settled(h: &History, wait: &Wait, p: &Progress, arrived: Option<Time>) -> Opt
     Some(last)
 }
 
-/// The view in which a call was made, and those that came after it until then.
-fn views_from(h: &History, of: Incarnation, call: usize, until: Time) -> Vec<(usize, Arc<View>)> {
+/// Returns the view in which a send began at position `began`, and the later views up to `until`.
+fn views_from(h: &History, of: Incarnation, began: usize, until: Time) -> Vec<(usize, Arc<View>)> {
     let mut views = h.views_of(of);
-    let before = views.iter().filter(|(i, _)| *i < call).count();
+    let before = views.iter().filter(|(i, _)| *i < began).count();
     views.drain(..before.saturating_sub(1));
-    views.retain(|(i, _)| *i < call || h.facts[*i].at <= until);
+    views.retain(|(i, _)| *i < began || h.facts[*i].at <= until);
     views
 }
 
-/// Whom the call of this message waits for if it leaves in `view`.
-fn asked(h: &History, message: MessageId, view: &View) -> BTreeSet<Uuid> {
+/// Returns the members that the send waits for if its message is transmitted in `view`.
+fn addressees(h: &History, message: MessageId, view: &View) -> BTreeSet<Uuid> {
     let sent = h.message(message);
     let own = h.id(sent.sender);
     let members = view.members.iter().copied();
@@ -241,88 +248,109 @@ fn asked(h: &History, message: MessageId, view: &View) -> BTreeSet<Uuid> {
     }
 }
 
-/// H2: who is said to have acknowledged has the message, as the level says; a call that is complete
-/// misses nobody, and any other does.
-fn is_true(h: &History, call: &Call<'_>, p: &Progress) -> Option<Violation> {
-    let complete = call.outcome.end == SyncEnd::Complete;
-    if complete != call.outcome.missing.is_empty() {
-        let end = call.outcome.end;
-        let text = format!("ended {end:?} with {} missing", call.outcome.missing.len());
-        return Some(violation(h, call.key(), "H2", text));
+/// H2: every member listed as having acknowledged has the message, as the level requires. A send is
+/// complete if and only if no member is missing.
+fn acks_are_accurate(h: &History, ended_send: &Ended<'_>, p: &Progress) -> Option<Violation> {
+    let complete = ended_send.outcome.end == SyncEnd::Complete;
+    if complete != ended_send.outcome.missing.is_empty() {
+        let end = ended_send.outcome.end;
+        let text =
+            format!("ended as {end:?} with {} members missing", ended_send.outcome.missing.len());
+        return Some(violation(h, ended_send.key(), "H2", text));
     }
-    let has = |m: &&Uuid| match call.level {
-        // It is in a window; nobody outside sees that.
+    let has = |m: &&Uuid| match ended_send.level {
+        // The message is in a receive window, which the history does not show.
         SyncLevel::OnReceive => true,
-        // Its own copy is acknowledged by the sender when it comes back, delivered or not.
+        // The sender acknowledges its loopback copy on receipt, whether or not it was delivered.
         SyncLevel::OnContiguous => {
-            **m == h.id(call.sender)
-                || p.delivered.get(&(**m, call.message)).is_some_and(|i| *i < call.to)
+            **m == h.id(ended_send.sender)
+                || p.delivered.get(&(**m, ended_send.message)).is_some_and(|i| *i < ended_send.to)
         }
         SyncLevel::OnDeliver => {
-            **m == h.id(call.sender)
-                || p.taken.get(&(**m, call.message)).is_some_and(|i| *i < call.to)
+            **m == h.id(ended_send.sender)
+                || p.taken.get(&(**m, ended_send.message)).is_some_and(|i| *i < ended_send.to)
         }
     };
     let limit = |m: Uuid| {
-        let life = h.life_of(m).filter(|_| call.level == SyncLevel::OnContiguous)?;
-        let held = p.transfers.is_fetching(life, call.from..call.to);
-        held.then_some(Limit::HeldBackByState).or(p.transfers.limit(life, call.message, call.to))
+        let incarnation =
+            h.incarnation_of(m).filter(|_| ended_send.level == SyncLevel::OnContiguous)?;
+        let held = p.transfers.is_fetching(incarnation, ended_send.from..ended_send.to);
+        held.then_some(Limit::HeldBackByState).or(p.transfers.limit(
+            incarnation,
+            ended_send.message,
+            ended_send.to,
+        ))
     };
-    let liar =
-        call.outcome.acknowledged.iter().find(|m| tally::violates("H2", has(m), limit(**m)))?;
-    let text = format!("{} acknowledged what it has not", h.name_of(*liar));
-    Some(violation(h, call.key(), "H2", text))
+    let false_ack = ended_send
+        .outcome
+        .acknowledged
+        .iter()
+        .find(|m| tally::violates("H2", has(m), limit(**m)))?;
+    let text = format!("{} acknowledged without having the message", h.name_of(*false_ack));
+    Some(violation(h, ended_send.key(), "H2", text))
 }
 
-/// H3: those who are named are exactly those whom the message was for in one view: that in which it
-/// left, which is the view of the call or, for a message that waited, a later one, but none after the
-/// first delivery. Who is said to have left did leave, and who is said to be missing did not.
-fn names_the_right_ones(h: &History, call: &Call<'_>, arrived: Option<Time>) -> Option<Violation> {
-    // The application hears of the end of the call just before it hears of the view that ended it.
-    let ended = h.facts[call.to].at;
-    let views = views_from(h, call.sender, call.from, ended);
-    let left_by = arrived.map_or(ended, |at| at.min(ended));
+/// H3: the outcome lists exactly the addressees in the view in which the message was transmitted.
+///
+/// That is the view in which the send began or, if the message was queued, a later view no later
+/// than the first delivery. Members listed as having left did leave, and members listed as missing
+/// did not.
+fn lists_addressees(
+    h: &History,
+    ended_send: &Ended<'_>,
+    arrived: Option<Time>,
+) -> Option<Violation> {
+    // The application receives the outcome just before the view that ended the send.
+    let ended = h.facts[ended_send.to].at;
+    let views = views_from(h, ended_send.sender, ended_send.from, ended);
+    let sent_by = arrived.map_or(ended, |at| at.min(ended));
     let mut wrong = None;
     for (k, (i, _)) in views.iter().enumerate() {
-        if *i > call.from && h.facts[*i].at > left_by {
+        if *i > ended_send.from && h.facts[*i].at > sent_by {
             break;
         }
-        let why = misnames(h, call, &views[k..])?;
+        let why = listing_error(h, ended_send, &views[k..])?;
         wrong = wrong.or(Some(why));
     }
     let text = wrong.unwrap_or_else(|| "ended without a view".into());
-    Some(violation(h, call.key(), "H3", text))
+    Some(violation(h, ended_send.key(), "H3", text))
 }
 
-/// What is wrong with the names if the message left in the first of these views.
-fn misnames(h: &History, call: &Call<'_>, views: &[(usize, Arc<View>)]) -> Option<String> {
+/// Describes the error in the outcome's member lists, assuming that the message was transmitted in
+/// the first of `views`.
+fn listing_error(
+    h: &History,
+    ended_send: &Ended<'_>,
+    views: &[(usize, Arc<View>)],
+) -> Option<String> {
     let ((_, first), later) = views.split_first()?;
-    let (o, own) = (call.outcome, h.id(call.sender));
+    let (o, own) = (ended_send.outcome, h.id(ended_send.sender));
     let lists = [&o.acknowledged, &o.failed, &o.not_receiving, &o.left, &o.missing];
-    let named: BTreeSet<Uuid> = lists.into_iter().flatten().copied().collect();
-    if named.len() < lists.into_iter().map(Vec::len).sum() {
-        return Some("names somebody twice".into());
+    let listed: BTreeSet<Uuid> = lists.into_iter().flatten().copied().collect();
+    if listed.len() < lists.into_iter().map(Vec::len).sum() {
+        return Some("the outcome lists a member twice".into());
     }
-    // Who is sent it by name is named, whether that is a member still or not.
-    let receivers = h.message(call.message).to.as_deref().unwrap_or_default();
+    // An explicit destination is listed whether or not it is still a member.
+    let receivers = h.message(ended_send.message).to.as_deref().unwrap_or_default();
     let is_receiver = |m: &Uuid| receivers.contains(m);
-    let mut asked = asked(h, call.message, first);
-    asked.extend(receivers);
-    if let Some(m) = named.symmetric_difference(&asked).next() {
-        let how = if named.contains(m) { "is named and was not asked" } else { "is not named" };
-        return Some(format!("{} {how}", h.name_of(*m)));
+    let mut addressees = addressees(h, ended_send.message, first);
+    addressees.extend(receivers);
+    if let Some(m) = listed.symmetric_difference(&addressees).next() {
+        let problem =
+            if listed.contains(m) { "is listed but not addressed" } else { "is not listed" };
+        return Some(format!("{} {problem}", h.name_of(*m)));
     }
-    // By the rule of H2 who is brought back by a merge has left.
+    // As in H2, a member that returns through a merge counts as having left.
     let stayed = |m: &Uuid, before: usize| {
         let mut known = later.iter().filter(|(i, _)| *i < before);
         first.contains(*m) && known.all(|(_, v)| v.contains(*m) && !v.reunites(own, *m))
     };
     if let Some(m) = o.left.iter().find(|m| stayed(m, usize::MAX)) {
-        return Some(format!("{} is said to have left and did not", h.name_of(*m)));
+        return Some(format!("{} is listed as having left, but did not leave", h.name_of(*m)));
     }
-    let never_there = |m: &Uuid| is_receiver(m) && !first.contains(*m);
-    let gone = o.missing.iter().find(|m| !stayed(m, call.to) && !never_there(m))?;
-    Some(format!("{} is said to be missing and has left", h.name_of(*gone)))
+    let never_member = |m: &Uuid| is_receiver(m) && !first.contains(*m);
+    let gone = o.missing.iter().find(|m| !stayed(m, ended_send.to) && !never_member(m))?;
+    Some(format!("{} is listed as missing, but has left", h.name_of(*gone)))
 }
 
 fn violation(
@@ -336,7 +364,7 @@ fn violation(
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::history::SentMessage;
 
@@ -348,7 +376,8 @@ mod tests {
         Time(seconds * 1_000_000_000)
     }
 
-    /// A waits at most `timeout` for all to have consumed what it sends.
+    /// Starts a multicast by A that waits at most `timeout` for all members to consume it. A and B
+    /// do so.
     fn begin(h: &mut History, timeout: Option<Duration>) -> MessageId {
         let m = MessageId(h.messages.len() as u32);
         h.messages.push(SentMessage {
@@ -370,7 +399,8 @@ mod tests {
     }
 
     fn end(h: &mut History, m: MessageId, [acknowledged, left, missing]: [&[Incarnation]; 3]) {
-        let ids = |lives: &[Incarnation]| lives.iter().map(|l| id(*l)).collect::<Vec<_>>();
+        let ids =
+            |incarnations: &[Incarnation]| incarnations.iter().map(|l| id(*l)).collect::<Vec<_>>();
         let end = if missing.is_empty() { SyncEnd::Complete } else { SyncEnd::TimedOut };
         let (acknowledged, left, missing) = (ids(acknowledged), ids(left), ids(missing));
         let outcome = SyncOutcome {
@@ -393,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_names_everybody_rightly_is_fine() {
+    fn accurate_sync_outcome_passes() {
         let c_gone = |h: &mut History| install(h, A, 4, A, &[A, B]);
         let mut h = together();
         let m = begin(&mut h, None);
@@ -404,9 +434,9 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_returns_after_its_time_breaks_h1() {
+    fn late_sync_send_violates_h1() {
         let early = ended(Some(Duration::from_nanos(1)), [&[A, B], &[], &[C]]);
-        assert!(early.is_empty(), "within what clocks differ by");
+        assert!(early.is_empty(), "within the clock tolerance");
         let mut h = together();
         let m = begin(&mut h, Some(Duration::from_millis(1)));
         for _ in 0..20 {
@@ -417,22 +447,22 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_of_who_has_not_consumed_it_breaks_h2() {
+    fn ack_before_consumption_violates_h2() {
         assert_eq!(names(&ended(None, [&[A, B, C], &[], &[]])), ["H2"]);
     }
 
     #[test]
-    fn a_member_that_is_said_to_have_left_and_did_not_breaks_h3() {
+    fn member_wrongly_listed_as_left_violates_h3() {
         assert_eq!(names(&ended(None, [&[A, B], &[C], &[]])), ["H3"]);
     }
 
     #[test]
-    fn a_member_that_is_not_named_breaks_h3() {
+    fn unlisted_member_violates_h3() {
         assert_eq!(names(&ended(None, [&[A, B], &[], &[]])), ["H3"]);
     }
 
     #[test]
-    fn a_joiner_that_is_named_breaks_h3_unless_the_message_left_in_its_view() {
+    fn listing_a_later_joiner_violates_h3() {
         const D: Incarnation = Incarnation(3);
         for (joins_first, expected) in [(false, ["H3"].as_slice()), (true, &[])] {
             let mut h = together();
@@ -451,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_missing_though_it_had_left_breaks_h3() {
+    fn departed_member_listed_as_missing_violates_h3() {
         let mut h = together();
         let m = begin(&mut h, None);
         install(&mut h, A, 4, A, &[A, B]);
@@ -460,11 +490,11 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_named_twice_breaks_h3() {
+    fn member_listed_twice_violates_h3() {
         assert_eq!(names(&ended(None, [&[A, B, B], &[], &[C]])), ["H3"]);
     }
 
-    /// A waits, without a time, for C, which dies in the second second; the run lasts a minute.
+    /// A waits for C without a timeout, and C crashes after one second.
     fn c_dies(h: &mut History) -> MessageId {
         let m = begin(h, None);
         push_at(h, at(1), Some(C), EventKind::Died { power_off: false });
@@ -477,14 +507,14 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_waits_for_a_dead_member_alone_breaks_h4() {
+    fn waiting_only_for_a_dead_member_violates_h4() {
         let mut h = together();
         c_dies(&mut h);
         assert_eq!(a_minute_later(&mut h), ["H4"]);
     }
 
     #[test]
-    fn a_call_that_ends_with_the_view_without_the_dead_member_is_fine() {
+    fn sync_send_ended_by_exclusion_passes() {
         let mut h = together();
         let m = c_dies(&mut h);
         push_at(&mut h, at(12), Some(B), EventKind::Consumes(None));
@@ -494,18 +524,18 @@ mod tests {
     }
 
     #[test]
-    fn a_call_may_wait_for_whoever_lives_and_has_not_consumed_it() {
+    fn sync_send_may_wait_for_a_live_member() {
         let mut h = together();
         begin(&mut h, None);
         assert!(a_minute_later(&mut h).is_empty());
     }
 
     #[test]
-    fn the_time_of_h4_begins_when_faults_and_losses_end() {
+    fn h4_deadline_starts_after_faults_and_loss() {
         use crate::network::Host;
         let mut h = together();
         push(&mut h, A, EventKind::Split([(Host(0), Host(2))].into()));
-        h.facts.last_mut().unwrap().life = None;
+        h.facts.last_mut().unwrap().incarnation = None;
         c_dies(&mut h);
         assert!(a_minute_later(&mut h).is_empty());
         let mut h = together();
@@ -518,19 +548,19 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_outlives_the_leave_of_its_sender_breaks_h4() {
+    fn sync_send_pending_after_leave_violates_h4() {
         let mut h = together();
         begin(&mut h, None);
         push(&mut h, A, EventKind::Left { confirmed: true });
         assert_eq!(names(&found(&h)), ["H4"]);
         let mut h = together();
         begin(&mut h, None);
-        push(&mut h, A, EventKind::LeaveAsked);
+        push(&mut h, A, EventKind::LeaveRequested);
         assert_eq!(a_minute_later(&mut h), ["H4"]);
     }
 
     #[test]
-    fn a_call_that_never_ends_breaks_h1_if_it_has_a_time() {
+    fn pending_sync_send_with_timeout_violates_h1() {
         let mut h = together();
         begin(&mut h, Some(Duration::from_secs(5)));
         assert_eq!(a_minute_later(&mut h), ["H1"]);

@@ -1,12 +1,13 @@
-//! C11b: with view synchrony, members that install the same two consecutive views deliver the same
-//! reliable multicasts between them, also if the first is a merged view, or raise `NotSynchronous`.
+//! Checks view synchrony (C11b): members that install the same two consecutive views deliver the
+//! same reliable multicasts between them, even if the first is a merged view, or raise
+//! `NotSynchronous`.
 //!
 //! The event is checked too, as `C11b/event`: it is a violation unless deliveries differed or a
 //! documented limit applied. Every synchronous view change counts as a case.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
-use super::tails::{NEARLY_A_SECOND, waited_since, was_unreachable};
+use super::tails::{MIN_REPORT_WAIT, waited_since, was_unreachable};
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -17,32 +18,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// One member's time in a view that another one followed.
-struct Stay {
-    life: Incarnation,
-    /// The positions at which it installed `view` and `next`.
+/// The period that one member spent in one view.
+struct ViewPeriod {
+    incarnation: Incarnation,
+    /// The positions at which the member installed `view` and `next`.
     span: Range<usize>,
     view: Arc<View>,
-    /// `None` for the last view of a member.
+    /// The following view, or `None` for the last view of a member.
     next: Option<Arc<View>>,
-    /// The member raised `NotSynchronous` for `view` or `next`.
-    told: bool,
+    /// Whether `next` is not synchronous, or the member raised `NotSynchronous` for `view` or
+    /// `next`.
+    exempt: bool,
     delivered: BTreeSet<MessageId>,
 }
 
 /// Checks C11b.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let stays: Vec<Stay> = h.all_lives().flat_map(|l| stays(h, l)).collect();
-    if stays.is_empty() {
+    let periods: Vec<ViewPeriod> = h.all_incarnations().flat_map(|l| periods(h, l)).collect();
+    if periods.is_empty() {
         return Vec::new();
     }
-    // Members that are still in a view when the run ends have delivered all that they will.
+    // Members that are still in a view when the run ends have no deliveries outstanding.
     let alive = h.phase(Phase::End).map(|end| alive_at(h, end)).unwrap_or_default();
-    let mut by_views: BTreeMap<(ViewId, Option<ViewId>), Vec<&Stay>> = BTreeMap::new();
-    for stay in stays.iter().filter(|s| s.next.is_some() || alive.contains(&s.life)) {
-        let next = stay.next.as_ref().map(|v| v.id);
-        by_views.entry((stay.view.id, next)).or_default().push(stay);
+    let mut by_views: BTreeMap<(ViewId, Option<ViewId>), Vec<&ViewPeriod>> = BTreeMap::new();
+    for period in periods.iter().filter(|s| s.next.is_some() || alive.contains(&s.incarnation)) {
+        let next = period.next.as_ref().map(|v| v.id);
+        by_views.entry((period.view.id, next)).or_default().push(period);
     }
     let (sent_in, transfers) = (sent_in(h), Transfers::of(h));
     let mut found = Vec::new();
@@ -55,59 +57,62 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// Checks `NotSynchronous` events. Views must be where the stack installed them.
+/// Checks `NotSynchronous` events. Views must be at the positions at which the stack installed
+/// them.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
-    let stays: Vec<Stay> = h.all_lives().flat_map(|l| stays(h, l)).collect();
+    let periods: Vec<ViewPeriod> = h.all_incarnations().flat_map(|l| periods(h, l)).collect();
     let faults = Faults::of(h);
-    stays.iter().filter_map(|stay| false_event(h, c, &faults, stay, &stays)).collect()
+    periods.iter().filter_map(|period| false_event(h, c, &faults, period, &periods)).collect()
 }
 
 fn is_synchronous(v: &View) -> bool {
     v.members.iter().all(|m| capabilities::synchronizes(*m))
 }
 
-/// The position at which `life` raised `NotSynchronous` for `view`.
-fn event(h: &History, life: Incarnation, view: ViewId) -> Option<usize> {
-    let names_it = |what: &EventKind| matches!(what, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
-    h.facts_of(life).find(|(_, f)| names_it(&f.what)).map(|(i, _)| i)
+/// Returns the position at which `incarnation` raised `NotSynchronous` for `view`.
+fn event(h: &History, incarnation: Incarnation, view: ViewId) -> Option<usize> {
+    let names_it = |kind: &EventKind| matches!(kind, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
+    h.facts_of(incarnation).find(|(_, f)| names_it(&f.event)).map(|(i, _)| i)
 }
 
-/// Checks the `NotSynchronous` for the view of `stay`, or counts whether one would be accepted.
+/// Checks the `NotSynchronous` for the view of `period`, or counts whether one would be accepted.
 fn false_event(
     h: &History,
     c: &Conditions,
     faults: &Faults,
-    stay: &Stay,
-    all: &[Stay],
+    period: &ViewPeriod,
+    all: &[ViewPeriod],
 ) -> Option<Violation> {
-    let (life, view) = (stay.life, &stay.view);
-    let views = h.views_of(life);
-    let (entered, previous) = views.iter().rfind(|(i, _)| *i < stay.span.start)?;
-    let raised = event(h, life, view.id);
-    let peers = || all.iter().filter(|s| s.view.id == view.id && s.life != life);
-    let before =
-        |s: &&Stay| s.next.as_ref().is_some_and(|v| v.id == view.id) && s.view.id == previous.id;
-    let own_before = all.iter().filter(before).find(|s| s.life == life);
-    let differed = |own: &Stay| {
+    let (incarnation, view) = (period.incarnation, &period.view);
+    let views = h.views_of(incarnation);
+    let (entered, previous) = views.iter().rfind(|(i, _)| *i < period.span.start)?;
+    let raised = event(h, incarnation, view.id);
+    let peers = || all.iter().filter(|s| s.view.id == view.id && s.incarnation != incarnation);
+    let before = |s: &&ViewPeriod| {
+        s.next.as_ref().is_some_and(|v| v.id == view.id) && s.view.id == previous.id
+    };
+    let own_before = all.iter().filter(before).find(|s| s.incarnation == incarnation);
+    let differed = |own: &ViewPeriod| {
         all.iter().filter(before).any(|s| {
             own.delivered
                 .symmetric_difference(&s.delivered)
                 .any(|m| h.message(*m).reliable && h.message(*m).loopback)
         })
     };
-    let earlier = |m: &MessageId| delivered_before(h, life, *m, stay.span.start);
+    let earlier = |m: &MessageId| delivered_before(h, incarnation, *m, period.span.start);
     let holds = raised.is_none()
         || own_before.is_some_and(differed)
         || peers().any(|s| s.delivered.iter().any(earlier));
 
-    let at = raised.unwrap_or(stay.span.start).min(stay.span.start);
-    let members: Vec<Incarnation> = view.members.iter().filter_map(|m| h.life_of(*m)).collect();
-    let (since, until) = (waited_since(h, life, view.id, *entered, at), h.facts[at].at);
+    let at = raised.unwrap_or(period.span.start).min(period.span.start);
+    let members: Vec<Incarnation> =
+        view.members.iter().filter_map(|m| h.incarnation_of(*m)).collect();
+    let (since, until) = (waited_since(h, incarnation, view.id, *entered, at), h.facts[at].at);
     let previous_of = |l: Incarnation| {
         let views = h.views_of(l).into_iter().map(|(_, v)| v.id);
         views.take_while(|id| id.id < view.id.id).last()
     };
-    let own = h.id(life);
+    let own = h.id(incarnation);
     let came_from_elsewhere = || {
         let same_side = members.iter().filter(|l| view.together(own, h.id(**l)));
         same_side.filter_map(|l| previous_of(*l)).any(|id| id != previous.id)
@@ -115,22 +120,23 @@ fn false_event(
     let went_elsewhere =
         || members.iter().any(|l| h.views_of(*l).iter().all(|(_, v)| v.id != view.id));
     let flush_incomplete = || {
-        let is_event = |f: &Fact| matches!(f.what, EventKind::Trace(Trace::FlushIncomplete { .. }));
+        let is_event =
+            |f: &Fact| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. }));
         h.facts
             .get(*entered..at)
             .unwrap_or_default()
             .iter()
-            .any(|f| f.life == Some(life) && is_event(f))
+            .any(|f| f.incarnation == Some(incarnation) && is_event(f))
     };
-    let timed_out = until >= since + NEARLY_A_SECOND;
-    let follows_merge = || views.iter().any(|(i, v)| *i <= stay.span.start && v.is_merge());
+    let timed_out = until >= since + MIN_REPORT_WAIT;
+    let follows_merge = || views.iter().any(|(i, v)| *i <= period.span.start && v.is_merge());
     // The traces of a turn are recorded before its views, so the order comes from the traces.
     let passes = |w: &EventKind| matches!(w, EventKind::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
-    let is_in_turn = |f: &Fact| f.at == h.facts[stay.span.start].at;
-    let passed = h.facts_of(life).filter(|(_, f)| passes(&f.what) && is_in_turn(f)).last();
-    let installed = passed.map_or(stay.span.start, |(i, _)| i.min(stay.span.start));
+    let is_in_turn = |f: &Fact| f.at == h.facts[period.span.start].at;
+    let passed = h.facts_of(incarnation).filter(|(_, f)| passes(&f.event) && is_in_turn(f)).last();
+    let installed = passed.map_or(period.span.start, |(i, _)| i.min(period.span.start));
     let limit = if raised.is_some_and(|i| i > installed) {
-        // The author need not deliver it: it may want no copy, or depart first.
+        // The sender need not deliver the message: it may have disabled loopback, or depart first.
         (c.ordered && follows_merge()).then_some(Limit::OrderedOnBothSides)
     } else if timed_out && was_unreachable(h, faults, &members, since, until) {
         Some(Limit::UnsynchronizedView)
@@ -142,51 +148,58 @@ fn false_event(
         None
     };
     tally::violates("C11b/event", holds, limit).then(|| {
-        let (who, view) = (h.name(life), view.id.id);
+        let (name, view) = (h.name(incarnation), view.id.id);
         Violation::new(
             "C11b",
-            format!("{who} raised NotSynchronous for view {view} without a reason"),
+            format!("{name} raised NotSynchronous for view {view} without cause"),
         )
     })
 }
 
-fn delivered_before(h: &History, life: Incarnation, m: MessageId, end: usize) -> bool {
-    let mut before = h.facts_of(life).take_while(|(i, _)| *i < end);
-    before.any(|(_, f)| matches!(f.what, EventKind::Delivered { message, .. } if message == m))
+fn delivered_before(h: &History, incarnation: Incarnation, m: MessageId, end: usize) -> bool {
+    let mut before = h.facts_of(incarnation).take_while(|(i, _)| *i < end);
+    before.any(|(_, f)| matches!(f.event, EventKind::Delivered { message, .. } if message == m))
 }
 
-/// The synchronous views that a member was in.
-fn stays(h: &History, life: Incarnation) -> Vec<Stay> {
-    let views = h.views_of(life);
-    let mut stays = Vec::new();
+/// Returns the periods that a member spent in synchronous views.
+fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
+    let views = h.views_of(incarnation);
+    let mut periods = Vec::new();
     for (n, (start, view)) in views.iter().enumerate().filter(|(_, (_, v))| is_synchronous(v)) {
         let next = views.get(n + 1);
         let span = *start..next.map_or(h.facts.len(), |(i, _)| *i);
-        let within = h.facts_of(life).filter(|(i, _)| span.contains(i));
-        let delivered = within.filter_map(|(_, f)| match f.what {
+        let within = h.facts_of(incarnation).filter(|(i, _)| span.contains(i));
+        let delivered = within.filter_map(|(_, f)| match f.event {
             EventKind::Delivered { message, multicast: true, .. } => Some(message),
             _ => None,
         });
         let delivered = delivered.collect();
         let next = next.map(|(_, v)| Arc::clone(v));
-        let reported = |v: &Arc<View>| !is_synchronous(v) || event(h, life, v.id).is_some();
-        let told = reported(view) || next.as_ref().is_some_and(reported);
-        stays.push(Stay { life, span, view: Arc::clone(view), next, told, delivered });
+        let reported = |v: &Arc<View>| !is_synchronous(v) || event(h, incarnation, v.id).is_some();
+        let exempt = reported(view) || next.as_ref().is_some_and(reported);
+        periods.push(ViewPeriod {
+            incarnation,
+            span,
+            view: Arc::clone(view),
+            next,
+            exempt,
+            delivered,
+        });
     }
-    stays
+    periods
 }
 
-/// The view in which each message was handed to the stack.
+/// Returns the view in which each message was handed to the stack.
 pub(super) fn sent_in(h: &History) -> BTreeMap<MessageId, ViewId> {
     let mut current: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
     let mut sent = BTreeMap::new();
     for f in &h.facts {
-        match (&f.what, f.life) {
-            (EventKind::View(v), Some(life)) => {
-                current.insert(life, v.id);
+        match (&f.event, f.incarnation) {
+            (EventKind::View(v), Some(incarnation)) => {
+                current.insert(incarnation, v.id);
             }
-            (EventKind::Sent(m), Some(life)) => {
-                sent.extend(current.get(&life).map(|v| (*m, *v)));
+            (EventKind::Sent(m), Some(incarnation)) => {
+                sent.extend(current.get(&incarnation).map(|v| (*m, *v)));
             }
             _ => {}
         }
@@ -197,85 +210,89 @@ pub(super) fn sent_in(h: &History) -> BTreeMap<MessageId, ViewId> {
 fn difference(
     h: &History,
     c: &Conditions,
-    a: &Stay,
-    b: &Stay,
+    a: &ViewPeriod,
+    b: &ViewPeriod,
     sent_in: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
-    // The limit under which `lacks` need not have delivered `m` in the view; `Err` if it has it in another way.
-    let excuse = |m: &MessageId, lacks: &Stay| {
+    // Returns the limit under which `lacks` need not have delivered `m` in the view, or `Err` if it
+    // is not due `m` or has it from a state.
+    let exemption = |m: &MessageId, lacks: &ViewPeriod| {
         let message = h.message(*m);
         let in_a_state = || {
-            let taken = |f: &Fact| matches!(&f.what, EventKind::StateTaken(s) if s.contains(m));
-            h.facts_of(lacks.life).any(|(_, f)| taken(f))
+            let taken = |f: &Fact| matches!(&f.event, EventKind::StateTaken(s) if s.contains(m));
+            h.facts_of(lacks.incarnation).any(|(_, f)| taken(f))
         };
-        let no_copy = !message.loopback && lacks.life == message.sender;
-        if !message.reliable || no_copy || in_a_state() {
+        let no_loopback = !message.loopback && lacks.incarnation == message.sender;
+        if !message.reliable || no_loopback || in_a_state() {
             return Err(());
         }
-        let joined = h.views_of(lacks.life).first().map(|(_, v)| Arc::clone(v));
+        let joined = h.views_of(lacks.incarnation).first().map(|(_, v)| Arc::clone(v));
         let sent_before_join = joined.is_some_and(|first| {
             let merged_since = || {
-                let views = h.views_of(lacks.life);
+                let views = h.views_of(lacks.incarnation);
                 views.iter().any(|(i, v)| *i <= lacks.span.start && v.is_merge())
             };
             sent_in.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
         });
-        // A member that joins the sender's side directly is not sent the first fragments again.
+        // The first fragments are not retransmitted to a member that joins the sender's partition
+        // directly.
         let joined_midway = || {
             let views = h.views_of(message.sender);
             let since_sent =
                 views.iter().filter(|(_, v)| sent_in.get(m).is_none_or(|sent| v.id >= *sent));
             let since_sent: Vec<&Arc<View>> =
                 since_sent.map(|(_, v)| v).filter(|v| v.id.id <= lacks.view.id.id).collect();
-            let last_without = since_sent.iter().rposition(|v| !v.contains(h.id(lacks.life)));
+            let last_without =
+                since_sent.iter().rposition(|v| !v.contains(h.id(lacks.incarnation)));
             last_without.is_some_and(|i| since_sent[i + 1..].iter().all(|v| !v.is_merge()))
         };
         let fragmented = message.size as u64 > c.frag_size;
-        let incomplete_state = transfers.limit(lacks.life, *m, usize::MAX);
-        // It was in transit when the member installed an unsynchronized merge with its sender.
+        let incomplete_state = transfers.limit(lacks.incarnation, *m, usize::MAX);
+        // The message was in flight when the member installed an unsynchronized merge with its
+        // sender.
         let began_unsynchronized = || {
-            let is_sent = |f: &Fact| matches!(f.what, EventKind::Sent(sent) if sent == *m);
+            let is_sent = |f: &Fact| matches!(f.event, EventKind::Sent(sent) if sent == *m);
             let sent = h.facts_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
-            h.views_of(lacks.life).iter().any(|(i, v)| {
+            h.views_of(lacks.incarnation).iter().any(|(i, v)| {
                 sent.is_some_and(|sent| (sent..lacks.span.start).contains(i))
-                    && v.reunites(h.id(lacks.life), h.id(message.sender))
-                    && event(h, lacks.life, v.id).is_some()
+                    && v.reunites(h.id(lacks.incarnation), h.id(message.sender))
+                    && event(h, lacks.incarnation, v.id).is_some()
             })
         };
-        Ok(if a.told || b.told || (fragmented && began_unsynchronized()) {
+        Ok(if a.exempt || b.exempt || (fragmented && began_unsynchronized()) {
             Some(Limit::UnsynchronizedView)
         } else if incomplete_state.is_some() {
             incomplete_state
         } else if fragmented && (sent_before_join || joined_midway()) {
             Some(Limit::SentBeforeJoin)
-        } else if c.ordered && delivered_before(h, lacks.life, *m, lacks.span.start) {
-            // The event names the view in which the member met the message again.
-            let views = h.views_of(lacks.life);
-            let told = views.iter().any(|(_, v)| event(h, lacks.life, v.id).is_some());
-            told.then_some(Limit::OrderedOnBothSides)
+        } else if c.ordered && delivered_before(h, lacks.incarnation, *m, lacks.span.start) {
+            // The event names the view in which the member received the message again.
+            let views = h.views_of(lacks.incarnation);
+            let exempt = views.iter().any(|(_, v)| event(h, lacks.incarnation, v.id).is_some());
+            exempt.then_some(Limit::OrderedOnBothSides)
         } else {
             None
         })
     };
     let mut differences = a.delivered.symmetric_difference(&b.delivered).filter_map(|m| {
         let (has, lacks) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
-        Some((*m, has, lacks, excuse(m, lacks).ok()?))
+        Some((*m, has, lacks, exemption(m, lacks).ok()?))
     });
     let first = differences.next();
     let worst = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
-    let told = (a.told || b.told).then_some(Limit::UnsynchronizedView);
-    let violated = tally::violates("C11b", worst.is_none(), worst.map_or(told, |d| d.3));
+    let exempt = (a.exempt || b.exempt).then_some(Limit::UnsynchronizedView);
+    let violated = tally::violates("C11b", worst.is_none(), worst.map_or(exempt, |d| d.3));
     let (m, has, lacks, _) = worst.filter(|_| violated)?;
-    let (has, lacks) = (h.name(has.life), h.name(lacks.life));
+    let (has, lacks) = (h.name(has.incarnation), h.name(lacks.incarnation));
     let (view, sender) = (a.view.id.id, h.name(h.message(m).sender));
-    let text = format!("in view {view} {has} delivered #{} of {sender}, and {lacks} did not", m.0);
+    let text = format!("in view {view}, {has} delivered #{} of {sender}, but {lacks} did not", m.0);
     Some(Violation::new("C11b", text))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{conditions, deliver, names, push, send};
+    use super::super::fixtures::{conditions, deliver, names, push, send};
     use super::*;
     use crate::network::Host;
     use rgroups_core::Uuid;
@@ -284,13 +301,13 @@ mod tests {
     const B: Incarnation = Incarnation(1);
     const C: Incarnation = Incarnation(2);
 
-    /// A, B and C want view synchrony, and are in view 3.
+    /// Returns a history in which A, B and C have view synchrony and are in view 3.
     fn trio() -> History {
         let mut h = History::default();
         for (i, name) in ["A", "B", "C"].into_iter().enumerate() {
             let caps = capabilities::TAIL_REPAIR | capabilities::VIEW_SYNCHRONY;
             let id = capabilities::tagged((i as u64 + 1) << 32, 7, caps);
-            h.add_life(Host(i), name.into(), id);
+            h.add_incarnation(Host(i), name.into(), id);
         }
         for n in [2, 3] {
             all_install(&mut h, n);
@@ -298,9 +315,9 @@ mod tests {
         h
     }
 
-    fn install(h: &mut History, life: Incarnation, n: u64) {
-        let members: Vec<Uuid> = h.all_lives().map(|l| h.id(l)).collect();
-        push(h, life, EventKind::View(Arc::new(View::new(n, members[0], members))));
+    fn install(h: &mut History, incarnation: Incarnation, n: u64) {
+        let members: Vec<Uuid> = h.all_incarnations().map(|l| h.id(l)).collect();
+        push(h, incarnation, EventKind::View(Arc::new(View::new(n, members[0], members))));
     }
 
     fn all_install(h: &mut History, n: u64) {
@@ -312,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_message_that_another_delivered_before_the_same_view_breaks_c11b() {
+    fn different_deliveries_in_a_view_violate_c11b() {
         let mut h = trio();
         let m = send(&mut h, A, None);
         [A, B].into_iter().for_each(|l| deliver(&mut h, l, m));
@@ -323,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_deliver_the_same_between_two_views_are_synchronous() {
+    fn equal_deliveries_between_views_pass() {
         let mut h = trio();
         let m = send(&mut h, A, None);
         [A, B, C].into_iter().for_each(|l| deliver(&mut h, l, m));
@@ -344,13 +361,13 @@ mod tests {
         }
     }
 
-    /// A sends a message of this size; a view later C is there, and A and B deliver it when all have
-    /// been in one view more.
-    fn that_c_came_after(size: usize) -> History {
+    /// A sends a message of `size` bytes, and C joins in the next view. A and B deliver the message
+    /// one view later.
+    fn sent_before_c_joined(size: usize) -> History {
         let mut h = trio();
         let m = send(&mut h, A, None);
         h.messages[m.0 as usize].size = size;
-        let before_c = |f: &crate::history::Fact| f.life == Some(C);
+        let before_c = |f: &crate::history::Fact| f.incarnation == Some(C);
         h.facts.retain(|f| !before_c(f));
         all_install(&mut h, 4);
         all_install(&mut h, 5);
@@ -360,14 +377,18 @@ mod tests {
     }
 
     #[test]
-    fn who_came_while_a_message_was_sent_in_fragments_may_lack_it() {
-        let whole = conditions().frag_size as usize;
-        assert!(found(&that_c_came_after(whole + 1)).is_empty());
-        assert_eq!(found(&that_c_came_after(whole)), ["C11b"], "it has come in one piece");
+    fn member_joining_between_fragments_may_lack_the_message() {
+        let frag_limit = conditions().frag_size as usize;
+        assert!(found(&sent_before_c_joined(frag_limit + 1)).is_empty());
+        assert_eq!(
+            found(&sent_before_c_joined(frag_limit)),
+            ["C11b"],
+            "the message is not fragmented"
+        );
     }
 
     #[test]
-    fn a_message_of_an_earlier_view_counts_in_the_view_in_which_it_is_delivered() {
+    fn message_counts_in_the_view_of_its_delivery() {
         let mut h = trio();
         let old = send(&mut h, A, None);
         [A, B].into_iter().for_each(|l| install(&mut h, l, 4));

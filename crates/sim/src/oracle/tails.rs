@@ -1,5 +1,5 @@
-//! C11a: the survivors of a view change have delivered the same last multicasts of the members that
-//! are gone, or raise `FlushIncomplete`.
+//! Checks tail repair (C11a): the survivors of a view change have delivered the same last
+//! multicasts of the departed members, or raise `FlushIncomplete`.
 //!
 //! The event is checked too, as `C11a/event`: it is a violation unless deliveries differed or a
 //! documented limit applied. Every removal counts as a case, with or without the event, so the
@@ -16,41 +16,42 @@ use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// One member's step from a view to the next.
-struct Passage {
-    life: Incarnation,
+/// One member's transition from a view to the next.
+struct Transition {
+    incarnation: Incarnation,
     from: Arc<View>,
     to: Arc<View>,
-    /// The position at which it installed `to`.
+    /// The position at which the member installed `to`.
     at: usize,
     waited_since: Time,
-    /// It said that it does not know whether all have the same.
-    unknown: Option<Unknown>,
+    /// The `FlushIncomplete` that the member raised before `to`, if any.
+    unknown: Option<UnknownTailEvent>,
 }
 
-/// "I do not know", before a view.
-struct Unknown {
+/// A `FlushIncomplete` event that was raised before a view.
+struct UnknownTailEvent {
     at: Time,
-    /// Since when anybody has waited for that view, or this member for one that it replaced.
+    /// The time at which any member began to wait for that view, or this member for a view that it
+    /// replaced.
     since: Time,
     of: Vec<Uuid>,
 }
 
-impl Passage {
-    /// Who had to be asked, this member among them.
+impl Transition {
+    /// Returns the surviving members, including this one. Tail repair needs a report from each.
     fn survivors(&self) -> impl Iterator<Item = Uuid> + '_ {
         self.to.members.iter().copied().filter(|m| self.from.contains(*m))
     }
 }
 
-/// After so long every view is installed.
+/// The maximum time for which a pending view waits to be installed.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// A decider waits a second for a report.
-pub(super) const NEARLY_A_SECOND: Duration = Duration::from_millis(750);
+/// The minimum wait that counts as a timeout. The deciding member waits one second for a report.
+pub(super) const MIN_REPORT_WAIT: Duration = Duration::from_millis(750);
 
-/// Connections that broke while nobody could be reached are made again within this time.
-const AFTERMATH: Duration = Duration::from_secs(2);
+/// The maximum time to re-establish connections after a fault has ended.
+const RECOVERY: Duration = Duration::from_secs(2);
 
 /// Checks C11a for a stack without total order.
 #[must_use]
@@ -59,47 +60,49 @@ pub fn check(h: &History) -> Vec<Violation> {
     [run.disagreements(), run.false_events()].concat()
 }
 
-/// Checks what the survivors delivered.
+/// Checks that the survivors delivered the same tails.
 pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
     Run::of(h, c.ordered).disagreements()
 }
 
-/// Checks `FlushIncomplete` events. Views must be where the stack installed them.
+/// Checks `FlushIncomplete` events. Views must be at the positions at which the stack installed
+/// them.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
     Run::of(h, c.ordered).false_events()
 }
 
-/// What the checks need to know about a run.
+/// The data about a run that the checks need.
 struct Run<'a> {
     h: &'a History,
-    passages: Vec<Passage>,
+    transitions: Vec<Transition>,
     /// The position at which each message was handed to the stack.
     sent: BTreeMap<MessageId, usize>,
     transfers: Transfers,
     faults: Faults,
     cuts: Vec<(Time, Time, Host, Host)>,
-    /// The tail of a coordinator has messages of all members.
+    /// Whether the stack has total order, in which the coordinator's tail contains messages of all
+    /// members.
     ordered: bool,
 }
 
 impl<'a> Run<'a> {
     fn of(h: &'a History, ordered: bool) -> Self {
-        let ours = h.all_lives().filter(|l| capabilities::is_rgroups(h.id(*l)));
-        let passages = ours.flat_map(|l| passages(h, l)).collect();
+        let members = h.all_incarnations().filter(|l| capabilities::is_rgroups(h.id(*l)));
+        let transitions = members.flat_map(|l| transitions(h, l)).collect();
         let (sent, transfers) = (sent(h), Transfers::of(h));
-        Self { h, passages, sent, transfers, faults: Faults::of(h), cuts: cuts(h), ordered }
+        Self { h, transitions, sent, transfers, faults: Faults::of(h), cuts: cuts(h), ordered }
     }
 
-    /// The passages into the same view as `p`, which is one of them.
-    fn together(&self, p: &Passage) -> Vec<&Passage> {
-        self.passages.iter().filter(|q| q.to.id == p.to.id).collect()
+    /// Returns all transitions into the same view as `p`, including `p`.
+    fn together(&self, p: &Transition) -> Vec<&Transition> {
+        self.transitions.iter().filter(|q| q.to.id == p.to.id).collect()
     }
 
     fn disagreements(&self) -> Vec<Violation> {
         let mut found = Vec::new();
-        for p in &self.passages {
+        for p in &self.transitions {
             for s in p.from.without(&p.to) {
-                let others = self.together(p).into_iter().filter(|q| q.life < p.life);
+                let others = self.together(p).into_iter().filter(|q| q.incarnation < p.incarnation);
                 found.extend(others.filter_map(|q| self.disagreement(p, q, s)));
             }
         }
@@ -107,42 +110,49 @@ impl<'a> Run<'a> {
     }
 
     fn false_events(&self) -> Vec<Violation> {
-        let cases = self.passages.iter().filter_map(|p| {
-            let gone = p.from.without(&p.to);
-            let is_case = p.unknown.is_some() || !gone.is_empty() && p.survivors().count() > 1;
-            is_case.then_some((p, gone))
+        let cases = self.transitions.iter().filter_map(|p| {
+            let removed = p.from.without(&p.to);
+            let is_case = p.unknown.is_some() || !removed.is_empty() && p.survivors().count() > 1;
+            is_case.then_some((p, removed))
         });
         let discards = self.h.facts.iter().enumerate().filter_map(|(at, f)| {
-            self.false_discard(f.life?, at, self.h.life_of(discarded_tail(&f.what)?)?)
+            self.false_discard(
+                f.incarnation?,
+                at,
+                self.h.incarnation_of(discarded_tail(&f.event)?)?,
+            )
         });
-        let events = cases.filter_map(|(p, gone)| self.false_event(p, gone, &self.together(p)));
+        let events =
+            cases.filter_map(|(p, removed)| self.false_event(p, removed, &self.together(p)));
         events.chain(discards).collect()
     }
 
-    /// Compares what two survivors delivered of `s` before the same view.
-    fn disagreement(&self, p: &Passage, q: &Passage, s: Uuid) -> Option<Violation> {
+    /// Compares the multicasts of `s` that two survivors delivered before the same view.
+    fn disagreement(&self, p: &Transition, q: &Transition, s: Uuid) -> Option<Violation> {
         let h = self.h;
         if !q.from.contains(s) {
             return None;
         }
-        let sender = h.life_of(s)?;
+        let sender = h.incarnation_of(s)?;
         let since = start(h, p, sender).zip(start(h, q, sender)).map(|(a, b)| a.max(b));
         let difference = self.difference(p, q, sender, since.unwrap_or(0), true);
-        let told = |p: &Passage| {
+        let reported = |p: &Transition| {
             let mut of = p.unknown.iter().flat_map(|u| &u.of);
             of.any(|m| *m == s || self.ordered && *m == p.from.coordinator())
         };
-        let knows = |p: &Passage, q: &Passage| !p.to.is_merge() || p.from.contains(h.id(q.life));
-        let limit = if !capabilities::share_tails(h.id(p.life), h.id(q.life)) {
+        let knows = |p: &Transition, q: &Transition| {
+            !p.to.is_merge() || p.from.contains(h.id(q.incarnation))
+        };
+        let limit = if !capabilities::share_tails(h.id(p.incarnation), h.id(q.incarnation)) {
             Some(Limit::NoTailRepair)
-        } else if told(p) || told(q) {
+        } else if reported(p) || reported(q) {
             Some(Limit::UnknownTail)
         } else if since.is_none() || !knows(p, q) && !knows(q, p) {
             Some(Limit::SeparatedMembers)
         } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
             Some(Limit::LostSequencerTail)
         } else if difference.is_some_and(|(.., lacks)| {
-            self.lagged_behind_sequencer(if lacks == p.life { p } else { q }, s)
+            self.lagged_behind_sequencer(if lacks == p.incarnation { p } else { q }, s)
         }) {
             Some(Limit::NoTailRepair)
         } else {
@@ -153,88 +163,89 @@ impl<'a> Run<'a> {
         let (has, sender, lacks) = (h.name(has), h.name(sender), h.name(lacks));
         let (view, m) = (p.to.id.id, m.0);
         let text =
-            format!("before view {view} {has} delivered #{m} of {sender}, and {lacks} did not");
+            format!("before view {view}, {has} delivered #{m} of {sender}, but {lacks} did not");
         Some(Violation::new("C11a", text))
     }
 
-    /// Whether a survivor without view synchrony reported that it discarded ordered messages of `s`,
-    /// or may have lost the sequencer before it received them.
-    fn lagged_behind_sequencer(&self, p: &Passage, s: Uuid) -> bool {
+    /// Returns whether a survivor without view synchrony reported that it discarded ordered
+    /// messages of `s`, or may have lost the sequencer before it received them.
+    fn lagged_behind_sequencer(&self, p: &Transition, s: Uuid) -> bool {
         let (h, sequencer) = (self.h, p.from.coordinator());
-        if !self.ordered || capabilities::repairs_tails(h.id(p.life)) || s == sequencer {
+        if !self.ordered || capabilities::repairs_tails(h.id(p.incarnation)) || s == sequencer {
             return false;
         }
-        let later = || h.facts_of(p.life).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.what);
-        let same_stream = |what: &&EventKind| match what {
+        let later = || h.facts_of(p.incarnation).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.event);
+        let same_stream = |event: &&EventKind| match event {
             EventKind::View(v) => v.coordinator() == sequencer && !v.is_merge(),
             _ => true,
         };
-        let caught_up = later().take_while(same_stream).any(|what| match what {
+        let caught_up = later().take_while(same_stream).any(|event| match event {
             EventKind::Delivered { message, multicast: true, .. } => {
                 h.message(*message).ordered && self.sent.get(message).is_some_and(|at| *at > p.at)
             }
             _ => false,
         });
-        !caught_up || h.facts_of(p.life).any(|(_, f)| discarded_tail(&f.what) == Some(s))
+        !caught_up || h.facts_of(p.incarnation).any(|(_, f)| discarded_tail(&f.event) == Some(s))
     }
 
-    /// Checks the `FlushIncomplete` that `life` raised after a view, for an ordered message of `sender`.
+    /// Checks the `FlushIncomplete` that `incarnation` raised after a view, for an ordered message
+    /// of `sender`.
     fn false_discard(
         &self,
-        life: Incarnation,
+        incarnation: Incarnation,
         at: usize,
         sender: Incarnation,
     ) -> Option<Violation> {
         let h = self.h;
-        let delivered_by = |life: Incarnation| -> BTreeSet<MessageId> {
-            let delivered = h.facts_of(life).filter_map(|(i, f)| match f.what {
+        let delivered_by = |incarnation: Incarnation| -> BTreeSet<MessageId> {
+            let delivered = h.facts_of(incarnation).filter_map(|(i, f)| match f.event {
                 EventKind::Delivered { message, .. } => Some(message).filter(|_| i < at),
                 _ => None,
             });
             delivered.collect()
         };
-        let own = delivered_by(life);
+        let own = delivered_by(incarnation);
         let missed = |m: &MessageId| {
             let message = h.message(*m);
             message.sender == sender && message.to.is_none() && message.ordered && !own.contains(m)
         };
-        let holds = h.all_lives().any(|other| delivered_by(other).iter().any(missed));
+        let holds = h.all_incarnations().any(|other| delivered_by(other).iter().any(missed));
         // The discarded multicast may be one that is not recorded as a delivery.
-        let may_be_hidden = h.facts_of(sender).any(|(_, f)| match &f.what {
+        let may_be_hidden = h.facts_of(sender).any(|(_, f)| match &f.event {
             EventKind::Sent(m) => missed(m) || h.message(*m).sync.is_some(),
-            EventKind::Calls(_)
+            EventKind::RpcStarted(_)
             | EventKind::Map(_)
             | EventKind::Flushes(..)
-            | EventKind::Uses(_) => true,
+            | EventKind::ObjectOpStarted(_) => true,
             _ => false,
         });
-        tally::violates("C11a/event", holds, may_be_hidden.then(|| discard_limit(h, life))).then(
-            || {
-                let (who, sender) = (h.name(life), h.name(sender));
+        tally::violates("C11a/event", holds, may_be_hidden.then(|| discard_limit(h, incarnation)))
+            .then(|| {
+                let (name, sender) = (h.name(incarnation), h.name(sender));
                 let text =
-                    format!("{who} raised FlushIncomplete for {sender}, but has all its messages");
+                    format!("{name} raised FlushIncomplete for {sender}, but has all its messages");
                 Violation::new("C11a", text)
-            },
-        )
+            })
     }
 
-    /// Whether one of `survivors` raised the event for a sequencer after `m` was sent.
-    fn lost_with_sequencer(&self, m: MessageId, survivors: [&Passage; 2]) -> bool {
-        let since_sent = |q: &Passage| {
+    /// Returns whether one of `survivors` raised the event for a sequencer after `m` was sent.
+    fn lost_with_sequencer(&self, m: MessageId, survivors: [&Transition; 2]) -> bool {
+        let since_sent = |q: &Transition| {
             self.sent.get(&m).is_some_and(|sent| *sent < q.at)
-                && survivors.iter().any(|p| p.life == q.life && q.at <= p.at)
+                && survivors.iter().any(|p| p.incarnation == q.incarnation && q.at <= p.at)
         };
-        let names_sequencer =
-            |q: &Passage| q.unknown.as_ref().is_some_and(|u| u.of.contains(&q.from.coordinator()));
-        self.ordered && self.passages.iter().any(|q| since_sent(q) && names_sequencer(q))
+        let names_sequencer = |q: &Transition| {
+            q.unknown.as_ref().is_some_and(|u| u.of.contains(&q.from.coordinator()))
+        };
+        self.ordered && self.transitions.iter().any(|q| since_sent(q) && names_sequencer(q))
     }
 
-    /// A multicast that `sender` sent after `since` and only one delivered; who has it, and
-    /// who lacks it.
+    /// Returns a multicast that `sender` sent after `since` and that only one of the two members
+    /// delivered, with the member that has it and the member that lacks it.
     fn difference(
         &self,
-        p: &Passage,
-        q: &Passage,
+        p: &Transition,
+        q: &Transition,
         sender: Incarnation,
         since: usize,
         addressed_to_both: bool,
@@ -243,51 +254,62 @@ impl<'a> Run<'a> {
         let views = h.views_of(sender);
         let for_both = |at: usize| {
             let current = views.iter().take_while(|(i, _)| *i < at).last();
-            current.is_some_and(|(_, v)| [p, q].iter().all(|p| v.contains(h.id(p.life))))
+            current.is_some_and(|(_, v)| [p, q].iter().all(|p| v.contains(h.id(p.incarnation))))
         };
-        let (ours, theirs) = (delivered(h, p, h.id(sender)), delivered(h, q, h.id(sender)));
-        ours.symmetric_difference(&theirs).find_map(|m| {
-            let (has, lacks) = if ours.contains(m) { (p.life, q.life) } else { (q.life, p.life) };
+        let (of_p, of_q) = (delivered(h, p, h.id(sender)), delivered(h, q, h.id(sender)));
+        of_p.symmetric_difference(&of_q).find_map(|m| {
+            let (has, lacks) = if of_p.contains(m) {
+                (p.incarnation, q.incarnation)
+            } else {
+                (q.incarnation, p.incarnation)
+            };
             let message = h.message(*m);
-            let owed = message.reliable
+            let required = message.reliable
                 && (message.loopback || lacks != sender)
                 && self
                     .sent
                     .get(m)
                     .is_some_and(|at| *at > since && (!addressed_to_both || for_both(*at)));
-            (owed && !self.transfers.replaces(lacks, *m)).then_some((*m, has, lacks))
+            (required && !self.transfers.replaces(lacks, *m)).then_some((*m, has, lacks))
         })
     }
 
-    /// Checks the `FlushIncomplete` of `p`, or counts whether one about `gone` would be accepted.
+    /// Checks the `FlushIncomplete` of `p`, or counts whether one about `removed` would be
+    /// accepted.
     fn false_event(
         &self,
-        p: &Passage,
-        gone: Vec<Uuid>,
-        together: &[&Passage],
+        p: &Transition,
+        removed: Vec<Uuid>,
+        together: &[&Transition],
     ) -> Option<Violation> {
         let h = self.h;
-        let imagined = Unknown { at: h.facts[p.at].at, since: p.waited_since, of: gone };
-        let unknown = p.unknown.as_ref().unwrap_or(&imagined);
+        let hypothetical =
+            UnknownTailEvent { at: h.facts[p.at].at, since: p.waited_since, of: removed };
+        let unknown = p.unknown.as_ref().unwrap_or(&hypothetical);
         let holds = p.unknown.is_none() || self.deliveries_differ(p, unknown, together);
         tally::violates("C11a/event", holds, self.limit(p, unknown)).then(|| {
-            let (who, view) = (h.name(p.life), p.to.id.id);
-            let text = format!("{who} raised FlushIncomplete before view {view} without a reason");
+            let (name, view) = (h.name(p.incarnation), p.to.id.id);
+            let text = format!("{name} raised FlushIncomplete before view {view} without cause");
             Violation::new("C11a", text)
         })
     }
 
-    /// The members whose multicasts are in the tails that `unknown` names.
-    fn authors(&self, p: &Passage, unknown: &Unknown) -> Vec<Incarnation> {
+    /// Returns the members whose multicasts are in the tails that `unknown` names.
+    fn authors(&self, p: &Transition, unknown: &UnknownTailEvent) -> Vec<Incarnation> {
         let sequencer = self.ordered && unknown.of.contains(&p.from.coordinator());
         let authors = if sequencer { &p.from.members[..] } else { &unknown.of[..] };
-        authors.iter().filter_map(|m| self.h.life_of(*m)).collect()
+        authors.iter().filter_map(|m| self.h.incarnation_of(*m)).collect()
     }
 
-    fn deliveries_differ(&self, p: &Passage, unknown: &Unknown, together: &[&Passage]) -> bool {
+    fn deliveries_differ(
+        &self,
+        p: &Transition,
+        unknown: &UnknownTailEvent,
+        together: &[&Transition],
+    ) -> bool {
         let h = self.h;
         let pairs = together.iter().flat_map(|a| together.iter().map(move |b| (*a, *b)));
-        let mut pairs = pairs.filter(|(a, b)| a.life < b.life);
+        let mut pairs = pairs.filter(|(a, b)| a.incarnation < b.incarnation);
         let authors = self.authors(p, unknown);
         pairs.any(|(a, b)| {
             authors.iter().any(|s| {
@@ -297,82 +319,106 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// The limit under which `p` may raise `unknown` although the survivors delivered the same.
-    fn limit(&self, p: &Passage, unknown: &Unknown) -> Option<Limit> {
-        let (h, own) = (self.h, self.h.id(p.life));
-        let lives: Vec<Incarnation> = p.survivors().filter_map(|m| h.life_of(m)).collect();
-        let timed_out = unknown.at >= unknown.since + NEARLY_A_SECOND;
+    /// Returns the limit under which `p` may raise `unknown` although the survivors delivered the
+    /// same messages.
+    fn limit(&self, p: &Transition, unknown: &UnknownTailEvent) -> Option<Limit> {
+        let (h, own) = (self.h, self.h.id(p.incarnation));
+        let incarnations: Vec<Incarnation> =
+            p.survivors().filter_map(|m| h.incarnation_of(m)).collect();
+        let timed_out = unknown.at >= unknown.since + MIN_REPORT_WAIT;
         if p.survivors().any(|m| !capabilities::is_rgroups(m)) {
             Some(Limit::JavaMembers)
         } else if p.survivors().any(|m| p.to.reunites(own, m)) {
             Some(Limit::TailInMerge)
-        } else if timed_out && was_unreachable(h, &self.faults, &lives, unknown.since, unknown.at)
-            || self.was_unknown_before(p, unknown, &lives)
+        } else if timed_out
+            && was_unreachable(h, &self.faults, &incarnations, unknown.since, unknown.at)
+            || self.was_unknown_before(p, unknown, &incarnations)
         {
             Some(Limit::UnknownTail)
-        } else if timed_out && self.followed_another_view(p, unknown, &lives) {
+        } else if timed_out && self.followed_another_view(p, unknown, &incarnations) {
             Some(Limit::ConcurrentViews)
-        } else if self.began_elsewhere(p, unknown, &lives) {
+        } else if self.lacks_common_start(p, unknown, &incarnations) {
             Some(Limit::TailWithoutCommonStart)
-        } else if self.positions_differ(p, unknown, &lives) || self.merge_relieved(p, unknown) {
+        } else if self.positions_differ(p, unknown, &incarnations)
+            || self.merge_replaced_sequencer(p, unknown)
+        {
             Some(Limit::NoTailRepair)
         } else {
             None
         }
     }
 
-    /// Whether a survivor raised the event for the same member before an earlier view. That
-    /// decision stands.
-    fn was_unknown_before(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
-        let earlier = |q: &&Passage| lives.contains(&q.life) && q.to.id.id < p.to.id.id;
-        // Who installed the view that `p` comes from has had the member back since.
-        let skipped = |q: &&Passage| q.to.id.id > p.from.id.id;
-        let events = self.passages.iter().filter(earlier).filter(skipped);
+    /// Returns whether a survivor raised the event for the same member before an earlier view. That
+    /// decision is final.
+    fn was_unknown_before(
+        &self,
+        p: &Transition,
+        unknown: &UnknownTailEvent,
+        incarnations: &[Incarnation],
+    ) -> bool {
+        let earlier =
+            |q: &&Transition| incarnations.contains(&q.incarnation) && q.to.id.id < p.to.id.id;
+        // Only skipped views count. If `p` installed a later view that contains the member, the
+        // member has returned since.
+        let skipped = |q: &&Transition| q.to.id.id > p.from.id.id;
+        let events = self.transitions.iter().filter(earlier).filter(skipped);
         events.flat_map(|q| &q.unknown).any(|u| u.of.iter().any(|m| unknown.of.contains(m)))
     }
 
-    /// Whether a survivor could not report because it was in, or waited for, another view.
-    fn followed_another_view(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
+    /// Returns whether a survivor could not report because it was in, or waited for, another view.
+    fn followed_another_view(
+        &self,
+        p: &Transition,
+        unknown: &UnknownTailEvent,
+        incarnations: &[Incarnation],
+    ) -> bool {
         // No view replaces a merged one (decision 041).
-        let still_merging = |q: &Passage| {
-            lives.contains(&q.life)
+        let still_merging = |q: &Transition| {
+            incarnations.contains(&q.incarnation)
                 && q.to.id == p.from.id
                 && q.to.is_merge()
-                && self.h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
+                && self.h.facts[q.at].at >= unknown.since + MIN_REPORT_WAIT
         };
-        self.passages.iter().any(still_merging)
-            || (lives.iter().copied().chain(self.joined_by_skipped_merge(p)))
-                .any(|q| went_with_others(self.h, q, p, unknown))
+        self.transitions.iter().any(still_merging)
+            || (incarnations.iter().copied().chain(self.joined_by_skipped_merge(p)))
+                .any(|q| was_in_rival_view(self.h, q, p, unknown))
     }
 
-    /// The members of a merged view that `p` waited for and never installed, as far as they are in
-    /// its next view. It expects their reports too.
-    fn joined_by_skipped_merge(&self, p: &Passage) -> Vec<Incarnation> {
+    /// Returns the members of a merged view that `p` waited for and never installed, as far as they
+    /// are in its next view. `p` expects their reports too.
+    fn joined_by_skipped_merge(&self, p: &Transition) -> Vec<Incarnation> {
         let waited_for = |id: ViewId| {
-            self.h.facts_of(p.life).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
-                matches!(f.what, EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == id)
+            self.h.facts_of(p.incarnation).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
+                matches!(f.event, EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == id)
             })
         };
         let is_skipped = |v: &View| v.id.id > p.from.id.id && v.id != p.to.id && waited_for(v.id);
-        let merges = self.passages.iter().map(|q| &q.to).filter(|v| v.is_merge() && is_skipped(v));
+        let merges =
+            self.transitions.iter().map(|q| &q.to).filter(|v| v.is_merge() && is_skipped(v));
         let members = merges.flat_map(|v| v.members.iter()).filter(|m| p.to.contains(**m));
-        members.filter_map(|m| self.h.life_of(*m)).collect()
+        members.filter_map(|m| self.h.incarnation_of(*m)).collect()
     }
 
-    /// Whether the survivors' windows of a removed member may not join up.
-    fn began_elsewhere(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
+    /// Returns whether the survivors' windows for a removed member may lack a common starting
+    /// point.
+    fn lacks_common_start(
+        &self,
+        p: &Transition,
+        unknown: &UnknownTailEvent,
+        incarnations: &[Incarnation],
+    ) -> bool {
         let h = self.h;
         // The wait may have begun for another view, which this one has replaced.
-        let announced = h.facts_of(p.life).find_map(|(_, f)| match f.what {
+        let announced = h.facts_of(p.incarnation).find_map(|(_, f)| match f.event {
             EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => {
                 Some(f.at)
             }
             _ => None,
         });
-        let had_gone_on = |sender: &Uuid| {
-            let views = h.life_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
+        let had_excluded = |sender: &Uuid| {
+            let views = h.incarnation_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
             let last = views.into_iter().rfind(|(i, _)| Some(h.facts[*i].at) <= announced);
-            last.is_some_and(|(_, v)| !v.contains(h.id(p.life)))
+            last.is_some_and(|(_, v)| !v.contains(h.id(p.incarnation)))
         };
         // Windows start at different points only if a survivor joined or merged while messages were
         // being lost. Otherwise a repair fails only by a timeout.
@@ -381,38 +427,45 @@ impl<'a> Run<'a> {
                 h.views_of(*q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
             let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
             start.is_some_and(|(_, (i, _))| {
-                self.cuts.iter().any(|c| c.0 <= h.facts[i].at && c.1 + AFTERMATH >= h.facts[i].at)
+                self.cuts.iter().any(|c| c.0 <= h.facts[i].at && c.1 + RECOVERY >= h.facts[i].at)
             })
         };
         let may_fail =
-            unknown.at >= unknown.since + NEARLY_A_SECOND || lives.iter().any(started_late);
-        let unheard = |s: &Uuid| was_unheard(h, &self.cuts, *s, lives, unknown.at);
-        let gone_on = || !unknown.of.is_empty() && unknown.of.iter().all(had_gone_on);
-        lives
+            unknown.at >= unknown.since + MIN_REPORT_WAIT || incarnations.iter().any(started_late);
+        let lost_in_partition =
+            |s: &Uuid| was_lost_in_partition(h, &self.cuts, *s, incarnations, unknown.at);
+        let all_had_excluded = || !unknown.of.is_empty() && unknown.of.iter().all(had_excluded);
+        incarnations
             .iter()
-            .any(|q| missed_a_merge(h, *q, p, unknown) || was_never_there(h, *q, p, unknown))
-            || may_fail && (gone_on() || unknown.of.iter().any(unheard))
+            .any(|q| missed_a_merge(h, *q, p, unknown) || skipped_previous_view(h, *q, p, unknown))
+            || may_fail && (all_had_excluded() || unknown.of.iter().any(lost_in_partition))
     }
 
-    /// Whether a member that keeps no copies names its sequencer, which a merge has replaced or brought
-    /// back from another subgroup.
-    fn merge_relieved(&self, p: &Passage, unknown: &Unknown) -> bool {
+    /// Returns whether a member that keeps no copies raised the event for its sequencer, which a
+    /// merge has replaced or brought back from another subgroup.
+    fn merge_replaced_sequencer(&self, p: &Transition, unknown: &UnknownTailEvent) -> bool {
         let sequencer = p.from.coordinator();
         self.ordered
-            && !capabilities::repairs_tails(self.h.id(p.life))
+            && !capabilities::repairs_tails(self.h.id(p.incarnation))
             && p.to.is_merge()
             && p.to.contains(sequencer)
-            && (p.to.coordinator() != sequencer || p.to.reunites(self.h.id(p.life), sequencer))
+            && (p.to.coordinator() != sequencer
+                || p.to.reunites(self.h.id(p.incarnation), sequencer))
             && unknown.of.contains(&sequencer)
     }
 
-    /// Whether survivors that keep no copies stopped at different sequence numbers of a removed
-    /// member. Those also count multicasts that are not recorded as deliveries, such as fragments
+    /// Returns whether survivors that keep no copies stopped at different seqnos of a removed
+    /// member. Seqnos also count multicasts that are not recorded as deliveries, such as fragments
     /// and RPCs.
-    fn positions_differ(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
-        let position = |life: Incarnation, member: Uuid| {
-            let before = self.h.facts_of(life).take_while(|(_, f)| f.at <= unknown.at);
-            let positions = before.filter_map(|(_, f)| match &f.what {
+    fn positions_differ(
+        &self,
+        p: &Transition,
+        unknown: &UnknownTailEvent,
+        incarnations: &[Incarnation],
+    ) -> bool {
+        let position = |incarnation: Incarnation, member: Uuid| {
+            let before = self.h.facts_of(incarnation).take_while(|(_, f)| f.at <= unknown.at);
+            let positions = before.filter_map(|(_, f)| match &f.event {
                 EventKind::Trace(Trace::TailPosition { view, of, delivered, ahead })
                     if *of == member && view.id > p.from.id.id =>
                 {
@@ -423,31 +476,32 @@ impl<'a> Run<'a> {
             positions.last()
         };
         unknown.of.iter().any(|member| {
-            let positions = lives.iter().filter_map(|life| position(*life, *member));
+            let positions =
+                incarnations.iter().filter_map(|incarnation| position(*incarnation, *member));
             positions.collect::<BTreeSet<_>>().len() > 1
         })
     }
 }
 
-/// The limit under which `life` discards the ordered messages of a removed member.
-pub(super) fn discard_limit(h: &History, life: Incarnation) -> Limit {
-    if capabilities::repairs_tails(h.id(life)) {
+/// Returns the limit under which `incarnation` discards the ordered messages of a removed member.
+pub(super) fn discard_limit(h: &History, incarnation: Incarnation) -> Limit {
+    if capabilities::repairs_tails(h.id(incarnation)) {
         Limit::OrderedInSkippedView
     } else {
         Limit::NoTailRepair
     }
 }
 
-/// The removed member whose ordered message was discarded, if `what` reports that.
-fn discarded_tail(what: &EventKind) -> Option<Uuid> {
-    match what {
+/// Returns the removed member whose ordered message was discarded, if the event reports that.
+fn discarded_tail(event: &EventKind) -> Option<Uuid> {
+    match event {
         EventKind::Trace(Trace::OrderedTailDiscarded { of }) => Some(*of),
         _ => None,
     }
 }
 
-/// Whether one of `members` had departed, or was paused, slow or cut off from another one, while a
-/// view waited from `since` to `until`.
+/// Returns whether one of `members` had departed, or was paused, slow or cut off from another one,
+/// while a view was pending from `since` to `until`.
 pub(super) fn was_unreachable(
     h: &History,
     faults: &Faults,
@@ -456,50 +510,62 @@ pub(super) fn was_unreachable(
     until: Time,
 ) -> bool {
     let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= until);
-    let overlaps = |from: Time, to: Time| from <= until && to + AFTERMATH >= since;
+    let overlaps = |from: Time, to: Time| from <= until && to + RECOVERY >= since;
     let stopped = faults.spans().iter().any(|s| {
         matches!(s.kind, Kind::Frozen | Kind::Slow)
             && s.of.is_some_and(|l| members.contains(&l))
             && overlaps(s.from, s.to)
     });
-    let hosts: BTreeSet<Host> = members.iter().map(|l| h.lives[l.0].host).collect();
+    let hosts: BTreeSet<Host> = members.iter().map(|l| h.incarnations[l.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
     stopped || members.iter().any(departed) || cuts(h).into_iter().any(is_between)
 }
 
-/// When anybody began to wait for `view`, or `life` for a view that it replaced. Looks at the
-/// facts before `end`; `life` installed its previous view at `entered`.
+/// Returns the time at which any member began to wait for `view`, or `incarnation` for a view that
+/// it replaced.
+///
+/// Only facts before `end` are considered. `entered` is the position at which `incarnation`
+/// installed its previous view.
 pub(super) fn waited_since(
     h: &History,
-    life: Incarnation,
+    incarnation: Incarnation,
     view: ViewId,
     entered: usize,
     end: usize,
 ) -> Time {
-    let began = |(n, f): &(usize, &Fact)| match &f.what {
+    let began = |(n, f): &(usize, &Fact)| match &f.event {
         EventKind::Trace(Trace::TailRepair { view: pending, step: "frozen" }) => {
-            *pending == view || f.life == Some(life) && *n > entered
+            *pending == view || f.incarnation == Some(incarnation) && *n > entered
         }
         _ => false,
     };
     h.facts[..end].iter().enumerate().find(began).map_or(h.facts[end].at, |(_, f)| f.at)
 }
 
-/// Whether anybody said that it does not know.
+/// Returns whether any member raised `FlushIncomplete`.
 #[must_use]
 pub(crate) fn is_unknown(h: &History) -> bool {
-    h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::FlushIncomplete { .. })))
+    h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
-/// Whether the survivor `q` had a view without this member while it waited, or, where the group was
-/// cut, obeyed another coordinator's view instead of the one that this member waited for.
-fn went_with_others(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown) -> bool {
-    let own = h.id(p.life);
+/// Returns whether the survivor `q` had a view without `p`'s member while that member waited or,
+/// during a partition, followed another coordinator's view instead of the awaited one.
+fn was_in_rival_view(
+    h: &History,
+    q: Incarnation,
+    p: &Transition,
+    unknown: &UnknownTailEvent,
+) -> bool {
+    let own = h.id(p.incarnation);
     let member = |host: Host| {
-        p.from.members.iter().filter_map(|m| h.life_of(*m)).any(|l| h.lives[l.0].host == host)
+        p.from
+            .members
+            .iter()
+            .filter_map(|m| h.incarnation_of(*m))
+            .any(|l| h.incarnations[l.0].host == host)
     };
-    // While it waited, or when the other coordinator's view came.
+    // The partition must overlap the wait, or the arrival of the other coordinator's view.
     let is_cut = |rival: Time| {
         cuts(h).into_iter().any(|(from, to, a, b)| {
             from <= unknown.at && to >= unknown.since.min(rival) && member(a) && member(b)
@@ -507,13 +573,17 @@ fn went_with_others(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown)
     };
     let views = h.views_of(q);
     let end_of = |i: usize| views.get(i + 1).map_or(Time(u64::MAX), |(at, _)| h.facts[*at].at);
-    // The view that this member waits for may have been announced again, with a higher number.
+    // The awaited view may have been announced again, with a higher number.
     let is_rival = |v: ViewId| v.id > p.from.id.id && v.creator != p.to.id.creator;
     let waits_for_rival = h.facts_of(q).any(|(_, f)| {
-        let EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) = f.what else {
+        let EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) = f.event else {
             return false;
         };
-        q != p.life && f.at <= unknown.at && view.id >= p.to.id.id && is_rival(view) && is_cut(f.at)
+        q != p.incarnation
+            && f.at <= unknown.at
+            && view.id >= p.to.id.id
+            && is_rival(view)
+            && is_cut(f.at)
     });
     waits_for_rival
         || views.iter().enumerate().any(|(i, (at, v))| {
@@ -523,65 +593,70 @@ fn went_with_others(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown)
         })
 }
 
-/// Whether the survivor `q` was still in a view from before a merge that had brought both together: what it
-/// could say of the one who is gone counted from elsewhere.
-fn missed_a_merge(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown) -> bool {
+/// Returns whether the survivor `q` was still in a view from before a merge that united it with
+/// `p`'s member. Its report on the departed member then has a different starting point.
+fn missed_a_merge(h: &History, q: Incarnation, p: &Transition, unknown: &UnknownTailEvent) -> bool {
     let current =
         h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at).last();
     let Some((_, current)) = current else { return false };
-    let merges = h.views_of(p.life).into_iter().filter(|(i, v)| *i < p.at && v.is_merge());
+    let merges = h.views_of(p.incarnation).into_iter().filter(|(i, v)| *i < p.at && v.is_merge());
     let missed = |v: &View| v.contains(h.id(q)) && v.id.id > current.id.id;
     merges.into_iter().any(|(_, v)| missed(&v))
 }
 
-/// Whether the survivor `q` never had the view that this member comes from, because nobody could tell it:
-/// of who came with that view, and of what was sent in it, it has nothing to say.
-fn was_never_there(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown) -> bool {
+/// Returns whether the survivor `q` never installed the view that `p` comes from. It then cannot
+/// report on members that joined with that view, or on messages sent in it.
+fn skipped_previous_view(
+    h: &History,
+    q: Incarnation,
+    p: &Transition,
+    unknown: &UnknownTailEvent,
+) -> bool {
     let mut before = h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
     unknown.of.iter().any(|s| p.from.contains(*s)) && before.all(|(_, v)| v.id != p.from.id)
 }
 
-/// Whether one of the survivors did not get a multicast of `s` because nothing of `s` reached it then, and
-/// no other survivor has it either: those who could have told it are gone, or `s` is all there was.
-fn was_unheard(
+/// Returns whether a survivor missed a multicast of `s` because it was cut off from `s`, and no
+/// other survivor has the multicast either: only `s` or other departed members had it.
+fn was_lost_in_partition(
     h: &History,
     cuts: &[(Time, Time, Host, Host)],
     s: Uuid,
     survivors: &[Incarnation],
     until: Time,
 ) -> bool {
-    let Some(sender) = h.life_of(s) else { return false };
-    let host = |l: Incarnation| h.lives[l.0].host;
+    let Some(sender) = h.incarnation_of(s) else { return false };
+    let host = |l: Incarnation| h.incarnations[l.0].host;
     let unreached = |at: Time| {
         let hosts = || survivors.iter().map(|q| host(*q));
-        // A connection stands still, and nothing can be asked for, if either direction is cut.
-        let way =
+        // A cut in either direction stalls the connection and prevents retransmission requests.
+        let is_link =
             |c: &(Time, Time, Host, Host), q| [(c.2, c.3), (c.3, c.2)].contains(&(host(sender), q));
-        cuts.iter().any(|c| c.0 <= at && at <= c.1 && hosts().any(|q| way(c, q)))
+        cuts.iter().any(|c| c.0 <= at && at <= c.1 && hosts().any(|q| is_link(c, q)))
     };
     let before = || h.facts.iter().take_while(|f| f.at <= until);
     let mut unreached_sends: BTreeSet<MessageId> = before()
-        .filter(|f| f.life == Some(sender) && unreached(f.at))
-        .filter_map(|f| match f.what {
+        .filter(|f| f.incarnation == Some(sender) && unreached(f.at))
+        .filter_map(|f| match f.event {
             EventKind::Sent(m) => Some(m),
             _ => None,
         })
         .collect();
     let mut multicasts = BTreeSet::new();
     for f in before() {
-        // Of a large one only the beginning may have left.
-        if let EventKind::Resolved(m, OpResult::Sent) = f.what
+        // A large message may have been transmitted only in part.
+        if let EventKind::Resolved(m, OpResult::Sent) = f.event
             && h.message(m).to.is_none()
             && h.message(m).reliable
         {
             multicasts.insert(m);
         }
-        if let EventKind::Delivered { message, from, multicast: true } = f.what
+        if let EventKind::Delivered { message, from, multicast: true } = f.event
             && from == s
             && h.message(message).reliable
         {
             multicasts.insert(message);
-            if f.life.is_some_and(|l| survivors.contains(&l)) {
+            if f.incarnation.is_some_and(|l| survivors.contains(&l)) {
                 unreached_sends.remove(&message);
             }
         }
@@ -589,71 +664,73 @@ fn was_unheard(
     unreached_sends.intersection(&multicasts).next().is_some()
 }
 
-/// From when to when nothing got from one host to another.
+/// Returns every cut link as (start, end, source host, destination host).
 fn cuts(h: &History) -> Vec<(Time, Time, Host, Host)> {
     let mut cuts: Vec<(Time, Time, Host, Host)> = Vec::new();
     for f in &h.facts {
-        let EventKind::Split(ways) = &f.what else { continue };
+        let EventKind::Split(links) = &f.event else { continue };
         for cut in cuts.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
             cut.1 = f.at;
         }
-        cuts.extend(ways.iter().map(|(a, b)| (f.at, Time(u64::MAX), *a, *b)));
+        cuts.extend(links.iter().map(|(a, b)| (f.at, Time(u64::MAX), *a, *b)));
     }
     cuts
 }
 
-fn passages(h: &History, life: Incarnation) -> Vec<Passage> {
-    let views = h.views_of(life);
-    let said = h.facts_of(life).filter_map(|(i, f)| match &f.what {
+fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
+    let views = h.views_of(incarnation);
+    let raised = h.facts_of(incarnation).filter_map(|(i, f)| match &f.event {
         EventKind::Trace(Trace::FlushIncomplete { of }) => Some((i, f.at, of)),
         _ => None,
     });
-    let said: Vec<(usize, Time, &Vec<Uuid>)> = said.collect();
-    let passage = |w: &[(usize, Arc<View>)]| {
+    let raised: Vec<(usize, Time, &Vec<Uuid>)> = raised.collect();
+    let transition = |w: &[(usize, Arc<View>)]| {
         let (between, to) = (w[0].0..w[1].0, Arc::clone(&w[1].1));
-        let since = waited_since(h, life, to.id, w[0].0, w[1].0);
-        let mut events = said.iter().filter(|(i, _, _)| between.contains(i)).peekable();
+        let since = waited_since(h, incarnation, to.id, w[0].0, w[1].0);
+        let mut events = raised.iter().filter(|(i, _, _)| between.contains(i)).peekable();
         let at = events.peek().map(|(_, at, _)| *at);
         let of = events.flat_map(|(_, _, of)| of.iter().copied()).collect();
-        let unknown = at.map(|at| Unknown { at, since: since.min(at), of });
+        let unknown = at.map(|at| UnknownTailEvent { at, since: since.min(at), of });
         let from = Arc::clone(&w[0].1);
-        Passage { life, from, to, at: w[1].0, waited_since: since, unknown }
+        Transition { incarnation, from, to, at: w[1].0, waited_since: since, unknown }
     };
-    views.windows(2).map(passage).collect()
+    views.windows(2).map(transition).collect()
 }
 
-/// Where each message was handed to the stack.
+/// Returns the position at which each message was handed to the stack.
 fn sent(h: &History) -> BTreeMap<MessageId, usize> {
-    let sent = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
+    let sent = h.facts.iter().enumerate().filter_map(|(i, f)| match f.event {
         EventKind::Sent(m) => Some((m, i)),
         _ => None,
     });
     sent.collect()
 }
 
-/// From where on `p` must have what `s` sent: since both were in a view of `s` and the last merge
-/// that `s` took part in. `None` if that cannot be told: `s` never installed such a view.
-fn start(h: &History, p: &Passage, s: Incarnation) -> Option<usize> {
-    let me = h.id(p.life);
+/// Returns the position from which `p` must have the multicasts of `s`: the first view of `s` that
+/// contains both, or their last merge if that is later.
+///
+/// Returns `None` if `s` never installed such a view, or if their last merges differ.
+fn start(h: &History, p: &Transition, s: Incarnation) -> Option<usize> {
+    let me = h.id(p.incarnation);
     let of_s = h.views_of(s);
     let joined = of_s.iter().find(|(i, v)| v.contains(me) && *i < p.at).map(|(i, _)| *i)?;
     let merges = |views: Vec<(usize, Arc<View>)>| {
         let merged = views.into_iter().filter(|(i, v)| v.is_merge() && *i < p.at);
         merged.last().map(|(i, v)| (i, v.id))
     };
-    let (ours, theirs) = (merges(h.views_of(p.life)), merges(of_s.clone()));
-    match (ours, theirs) {
+    let (of_p, of_q) = (merges(h.views_of(p.incarnation)), merges(of_s.clone()));
+    match (of_p, of_q) {
         (None, None) => Some(joined),
         (Some((_, a)), Some((i, b))) if a == b => Some(joined.max(i)),
         _ => None,
     }
 }
 
-/// Multicasts of `s` that the member had delivered when it installed the view.
-fn delivered(h: &History, p: &Passage, s: Uuid) -> BTreeSet<MessageId> {
-    h.facts_of(p.life)
+/// Returns the reliable multicasts of `s` that the member had delivered when it installed the view.
+fn delivered(h: &History, p: &Transition, s: Uuid) -> BTreeSet<MessageId> {
+    h.facts_of(p.incarnation)
         .take_while(|(i, _)| *i < p.at)
-        .filter_map(|(_, f)| match f.what {
+        .filter_map(|(_, f)| match f.event {
             EventKind::Delivered { message, from, multicast: true } if from == s => {
                 Some(message).filter(|m| h.message(*m).reliable)
             }
@@ -664,14 +741,14 @@ fn delivered(h: &History, p: &Passage, s: Uuid) -> BTreeSet<MessageId> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{
+    use super::super::fixtures::{
         A, B, C, deliver, id, install, names, now, push, push_at, send, together, view,
     };
     use super::*;
 
-    /// A sends one message and is gone; B has it, and C if `both`. C is frozen for a while, or does
-    /// not know whether it has the same as B, or both.
-    fn a_is_gone(both: bool, frozen: bool, unknown: bool) -> Vec<Violation> {
+    /// A sends one message and departs. B delivers it, and so does C if `both`. C is briefly paused
+    /// if `frozen`, and raises `FlushIncomplete` if `unknown`.
+    fn after_a_departs(both: bool, frozen: bool, unknown: bool) -> Vec<Violation> {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, B, m);
@@ -693,16 +770,16 @@ mod tests {
 
     #[test]
     fn survivors_with_the_same_messages_agree() {
-        assert!(a_is_gone(true, false, false).is_empty());
+        assert!(after_a_departs(true, false, false).is_empty());
     }
 
     #[test]
-    fn a_survivor_without_a_message_that_another_delivered_breaks_c11a() {
-        assert_eq!(names(&a_is_gone(false, false, false)), ["C11a"]);
+    fn different_tails_violate_c11a() {
+        assert_eq!(names(&after_a_departs(false, false, false)), ["C11a"]);
     }
 
-    /// A sends one message in a view of A and `others`, is gone, and B has the message.
-    fn sent_in_a_view_of_a_and(others: &[Incarnation]) -> Vec<Violation> {
+    /// A sends one message in a view of A and `others`, and departs. Only B delivers the message.
+    fn sent_in_view_with(others: &[Incarnation]) -> Vec<Violation> {
         let mut h = together();
         let members: Vec<Incarnation> = core::iter::once(A).chain(others.iter().copied()).collect();
         install(&mut h, A, 8, A, &members);
@@ -715,14 +792,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_in_a_view_without_a_member_is_nothing_that_it_lacks() {
-        assert_eq!(names(&sent_in_a_view_of_a_and(&[B, C])), ["C11a"]);
-        assert!(sent_in_a_view_of_a_and(&[B]).is_empty());
+    fn message_sent_in_a_view_without_a_member_is_not_due() {
+        assert_eq!(names(&sent_in_view_with(&[B, C])), ["C11a"]);
+        assert!(sent_in_view_with(&[B]).is_empty());
     }
 
     #[test]
-    fn a_survivor_that_was_out_of_reach_may_say_that_it_does_not_know() {
-        assert!(a_is_gone(false, true, true).is_empty());
+    fn unreachable_survivor_may_raise_the_event() {
+        assert!(after_a_departs(false, true, true).is_empty());
     }
 
     fn wait_for_view(h: &mut History, since: Time) {
@@ -731,22 +808,22 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_excuses_the_event_only_if_the_view_waited_for_a_timeout() {
-        assert_eq!(names(&a_is_gone(true, true, true)), ["C11a"]);
+    fn fault_justifies_the_event_only_after_a_timeout() {
+        assert_eq!(names(&after_a_departs(true, true, true)), ["C11a"]);
     }
 
     #[test]
-    fn a_difference_in_deliveries_justifies_the_event() {
-        assert!(a_is_gone(false, false, true).is_empty());
+    fn different_deliveries_justify_the_event() {
+        assert!(after_a_departs(false, false, true).is_empty());
     }
 
-    /// B and C do not know what the other has of A, which is gone; before it something `happens`.
-    fn nobody_knows(happens: impl FnOnce(&mut History)) -> Vec<Violation> {
+    /// Runs `happens`, after which B and C both raise `FlushIncomplete` for the departed member A.
+    fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> {
         let mut h = together();
         happens(&mut h);
-        let later = now(&h) + AFTERMATH;
+        let later = now(&h) + RECOVERY;
         wait_for_view(&mut h, later);
-        let later = later + NEARLY_A_SECOND;
+        let later = later + MIN_REPORT_WAIT;
         for l in [B, C] {
             let of = vec![id(A)];
             push_at(&mut h, later, Some(l), EventKind::Trace(Trace::FlushIncomplete { of }));
@@ -756,54 +833,55 @@ mod tests {
     }
 
     #[test]
-    fn a_survivor_that_does_not_know_although_all_could_be_asked_breaks_c11a() {
-        assert_eq!(names(&nobody_knows(|_| {})), ["C11a"]);
+    fn event_with_all_survivors_reachable_violates_c11a() {
+        assert_eq!(names(&both_report_incomplete(|_| {})), ["C11a"]);
     }
 
     #[test]
-    fn only_who_had_to_be_asked_is_a_reason_not_to_know() {
+    fn only_faults_of_survivors_justify_the_event() {
         let cut = |a: usize, b: usize| {
             move |h: &mut History| push(h, A, EventKind::Split([(Host(a), Host(b))].into()))
         };
-        assert!(nobody_knows(cut(1, 2)).is_empty());
-        assert_eq!(nobody_knows(cut(0, 2)).len(), 2, "A is the one who is gone");
-        assert!(nobody_knows(|h| push(h, C, EventKind::Frozen(true))).is_empty());
-        assert_eq!(nobody_knows(|h| push(h, A, EventKind::Frozen(true))).len(), 2);
+        assert!(both_report_incomplete(cut(1, 2)).is_empty());
+        assert_eq!(both_report_incomplete(cut(0, 2)).len(), 2, "A is not a survivor");
+        assert!(both_report_incomplete(|h| push(h, C, EventKind::Frozen(true))).is_empty());
+        assert_eq!(both_report_incomplete(|h| push(h, A, EventKind::Frozen(true))).len(), 2);
     }
 
     #[test]
-    fn a_survivor_that_obeys_another_coordinator_is_a_reason_only_where_the_group_was_cut() {
+    fn rival_view_justifies_the_event_only_in_a_partition() {
         let rival = |cut: bool| {
-            nobody_knows(move |h| {
+            both_report_incomplete(move |h| {
                 if cut {
                     push(h, A, EventKind::Split([(Host(0), Host(1))].into()));
                 }
                 install(h, C, 9, C, &[C, B]);
             })
         };
-        // What C says itself has no reason in either case.
+        // C's own event is unjustified in both cases.
         assert_eq!((rival(false).len(), rival(true).len()), (2, 1));
     }
 
     #[test]
-    fn a_survivor_that_has_missed_the_merge_of_both_is_a_reason_not_to_know() {
+    fn missed_merge_justifies_the_event() {
         let merged = |c_too: bool| {
-            nobody_knows(move |h| {
-                let parts = [view(3, A, &[A, B]), view(3, C, &[C])];
-                let v = rgroups_core::View { subgroups: parts.into(), ..view(5, A, &[A, B, C]) };
+            both_report_incomplete(move |h| {
+                let partitions = [view(3, A, &[A, B]), view(3, C, &[C])];
+                let v =
+                    rgroups_core::View { subgroups: partitions.into(), ..view(5, A, &[A, B, C]) };
                 for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
                     push(h, l, EventKind::View(Arc::new(v.clone())));
                 }
             })
         };
-        // What C says itself has no reason in either case.
+        // C's own event is unjustified in both cases.
         assert_eq!((merged(true).len(), merged(false).len()), (2, 1));
     }
 
     #[test]
-    fn a_survivor_that_never_had_the_view_before_is_a_reason_not_to_know() {
+    fn skipped_previous_view_justifies_the_event() {
         let grown = |c_too: bool| {
-            nobody_knows(move |h| {
+            both_report_incomplete(move |h| {
                 for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
                     install(h, l, 5, A, &[A, B, C]);
                 }
@@ -813,7 +891,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rival_view_made_during_a_cut_is_a_reason_after_it_too() {
+    fn rival_view_justifies_the_event_after_healing() {
         let waits_later = |cut: bool| {
             let mut h = together();
             push(
@@ -825,7 +903,7 @@ mod tests {
             push(&mut h, A, EventKind::Split([].into()));
             let later = now(&h) + LONGEST_WAIT;
             wait_for_view(&mut h, later);
-            let later = later + NEARLY_A_SECOND;
+            let later = later + MIN_REPORT_WAIT;
             push_at(
                 &mut h,
                 later,
@@ -839,9 +917,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_survivor_could_not_hear_and_no_other_one_has_is_a_reason_not_to_know() {
-        let unheard = |to: usize, had_by: Option<Incarnation>| {
-            nobody_knows(move |h| {
+    fn multicast_lost_in_a_partition_justifies_the_event() {
+        let lost_in_partition = |to: usize, had_by: Option<Incarnation>| {
+            both_report_incomplete(move |h| {
                 push(h, A, EventKind::Split([(Host(0), Host(to))].into()));
                 let m = send(h, A, None);
                 deliver(h, A, m);
@@ -851,14 +929,14 @@ mod tests {
                 }
             })
         };
-        assert!(unheard(2, None).is_empty());
-        assert_eq!(unheard(9, Some(A)).len(), 2, "A's own copy counts for nothing");
-        assert_eq!(unheard(9, None).len(), 2, "both could hear it");
+        assert!(lost_in_partition(2, None).is_empty());
+        assert_eq!(lost_in_partition(9, Some(A)).len(), 2, "A's loopback delivery does not count");
+        assert_eq!(lost_in_partition(9, None).len(), 2, "both survivors were reachable");
     }
 
     #[test]
-    fn what_was_over_when_the_view_came_is_no_reason_not_to_know() {
-        let found = nobody_knows(|h| {
+    fn past_fault_does_not_justify_the_event() {
+        let found = both_report_incomplete(|h| {
             push(h, C, EventKind::Frozen(true));
             push(h, C, EventKind::Frozen(false));
             push(h, C, EventKind::Consumes(None));
@@ -867,13 +945,13 @@ mod tests {
     }
 
     #[test]
-    fn without_copies_the_event_is_accepted_only_if_sequence_numbers_differed() {
+    fn event_without_tail_repair_requires_different_seqnos() {
         let violations = |of_c: (i64, Vec<i64>)| {
             let mut h = together();
             let view = view(9, B, &[B, C]).id;
-            for (life, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
+            for (incarnation, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
                 let position = Trace::TailPosition { view, of: id(A), delivered, ahead };
-                push(&mut h, life, EventKind::Trace(position));
+                push(&mut h, incarnation, EventKind::Trace(position));
             }
             push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
             [B, C].into_iter().for_each(|l| install(&mut h, l, 9, B, &[B, C]));
@@ -883,17 +961,17 @@ mod tests {
     }
 
     #[test]
-    fn a_survivor_must_report_the_ordered_tail_that_it_discards_and_no_other() {
+    fn only_discarded_ordered_tails_are_reported() {
         let violations = |discards: bool, reports: bool| {
             let mut h = History::default();
             let ids = [1, 2, 3].map(|n| capabilities::tagged(n << 32, 7, 0));
             for (i, id) in ids.into_iter().enumerate() {
-                h.add_life(Host(i), format!("M{i}"), id);
+                h.add_incarnation(Host(i), format!("M{i}"), id);
             }
-            let install = |h: &mut History, number, lives: &[Incarnation]| {
-                let members: Vec<Uuid> = lives.iter().map(|l| ids[l.0]).collect();
+            let install = |h: &mut History, number, incarnations: &[Incarnation]| {
+                let members: Vec<Uuid> = incarnations.iter().map(|l| ids[l.0]).collect();
                 let view = Arc::new(View::new(number, ids[0], members));
-                lives.iter().for_each(|l| push(h, *l, EventKind::View(Arc::clone(&view))));
+                incarnations.iter().for_each(|l| push(h, *l, EventKind::View(Arc::clone(&view))));
             };
             install(&mut h, 3, &[A, B, C]);
             let tail = send(&mut h, B, None);
@@ -915,7 +993,7 @@ mod tests {
     }
 
     #[test]
-    fn who_did_not_know_an_earlier_view_does_not_know_the_next_one() {
+    fn event_for_a_skipped_view_justifies_the_next() {
         let unknown = |h: &mut History, l| {
             push(h, l, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
         };
@@ -923,12 +1001,12 @@ mod tests {
         push(&mut h, C, EventKind::Frozen(true));
         let frozen = Trace::TailRepair { view: view(8, B, &[B, C]).id, step: "frozen" };
         push(&mut h, B, EventKind::Trace(frozen));
-        let timeout = now(&h) + NEARLY_A_SECOND;
+        let timeout = now(&h) + MIN_REPORT_WAIT;
         push_at(&mut h, timeout, Some(B), EventKind::Consumes(None));
         unknown(&mut h, B);
         install(&mut h, B, 8, B, &[B, C]);
         push(&mut h, C, EventKind::Frozen(false));
-        let later = now(&h) + AFTERMATH * 2;
+        let later = now(&h) + RECOVERY * 2;
         push_at(&mut h, later, Some(C), EventKind::Consumes(None));
         unknown(&mut h, C);
         install(&mut h, C, 9, B, &[B, C]);

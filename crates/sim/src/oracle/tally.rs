@@ -1,8 +1,8 @@
 //! Counts how many cases each oracle checked, and how many it exempted under which [`Limit`].
 //!
 //! A *case* is one obligation, such as one message at one receiver. An oracle reports each case to
-//! [`violates`], or to [`checked`] if no limit can apply. The counts go to the innermost [`collect`]
-//! of the calling thread and are discarded if there is none.
+//! [`violates`], or to [`checked`] if no limit can apply. The counts go to the innermost
+//! [`collect`] of the calling thread and are discarded if there is none.
 //!
 //! ```
 //! use rgroups_sim::oracle::{Limit, tally};
@@ -23,36 +23,38 @@ thread_local! {
     static CURRENT: RefCell<Option<Tally>> = const { RefCell::new(None) };
 }
 
-/// Case counts by invariant. A time bound is counted apart from its invariant, as `C5/time`.
+/// Case counts by invariant. A time bound is counted separately from its invariant, as `C5/time`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally(BTreeMap<&'static str, Counts>);
 
 /// The cases of one invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Cases in which a failure would have been reported.
+    /// The number of cases in which a failure would have been reported.
     pub checked: u64,
-    /// Cases in which it would not, by the limit that applied.
+    /// The exempted cases, by the limit that applied.
     pub limits: BTreeMap<Limit, Exempted>,
 }
 
 /// The cases of one invariant to which one limit applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exempted {
-    /// All of them.
+    /// The number of exempted cases.
     pub cases: u64,
-    /// Those that would have been violations. An exemption that is never needed can be deleted.
+    /// The number of exempted cases that would otherwise have been violations. An exemption that is
+    /// never needed can be deleted.
     pub needed: u64,
 }
 
 impl Counts {
-    /// Exempted cases under all limits.
+    /// Returns the number of exempted cases under all limits.
     #[must_use]
     pub fn exempted(&self) -> u64 {
         self.limits.values().map(|e| e.cases).sum()
     }
 
-    /// Checked cases as a percentage of all cases, rounded down; 0 if there were none.
+    /// Returns the checked cases as a percentage of all cases, rounded down, or 0 if there are no
+    /// cases.
     #[must_use]
     pub fn percent_checked(&self) -> u64 {
         (self.checked * 100).checked_div(self.checked + self.exempted()).unwrap_or(0)
@@ -60,13 +62,13 @@ impl Counts {
 }
 
 impl Tally {
-    /// The counts of one invariant; zero if it had no case.
+    /// Returns the counts of one invariant, which are zero if it had no cases.
     #[must_use]
     pub fn of(&self, invariant: &str) -> Counts {
         self.0.get(invariant).cloned().unwrap_or_default()
     }
 
-    /// Every invariant with its counts, in catalogue order (A2 before A10).
+    /// Returns every invariant with its counts, in catalogue order (A2 before A10).
     #[must_use]
     pub fn rows(&self) -> Vec<(&'static str, &Counts)> {
         let mut rows: Vec<_> = self.0.iter().map(|(name, counts)| (*name, counts)).collect();
@@ -79,11 +81,11 @@ impl Tally {
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Tally) {
-        for (invariant, theirs) in &other.0 {
-            let ours = self.0.entry(invariant).or_default();
-            ours.checked += theirs.checked;
-            for (limit, exempted) in &theirs.limits {
-                let sum = ours.limits.entry(*limit).or_default();
+        for (invariant, added) in &other.0 {
+            let total = self.0.entry(invariant).or_default();
+            total.checked += added.checked;
+            for (limit, exempted) in &added.limits {
+                let sum = total.limits.entry(*limit).or_default();
                 sum.cases += exempted.cases;
                 sum.needed += exempted.needed;
             }

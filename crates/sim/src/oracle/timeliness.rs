@@ -1,5 +1,5 @@
-//! A13 and A15: what must happen to the membership within some time. Who has failed is out of all
-//! views, who wants in is in.
+//! Checks the time bounds of membership changes: a failed member is excluded from all views (A13),
+//! and a joining member is admitted (A15).
 
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, Span, by, is_within, position_after};
@@ -12,7 +12,7 @@ use rgroups_core::{Duration, Time, Uuid, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Checks A13 and A15 where the conditions have times.
+/// Checks A13 and A15 if the run has time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
@@ -23,33 +23,35 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// The time that the repair of a tail may add to a view change.
+/// The time that tail repair may add to a view change.
 pub(super) const TAIL_REPAIR: Duration = Duration::from_secs(3);
 
-/// A13: who was killed, or was frozen for so long, is in no view of those who live. Every other
-/// fault in between makes the time begin anew: that is what "times the number of simultaneous
-/// crashes" comes to, and a merge that was begun before may have to be given up first.
+/// A13: a member that was killed, or paused beyond the deadline, is in no surviving member's view.
+///
+/// Every other intervening fault restarts the period, so the bound scales with the number of
+/// simultaneous crashes. The period includes the merge timeout, because a merge in progress may
+/// have to be abandoned first.
 fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let mut found = Vec::new();
     let allowed = bounds.view_change() + bounds.merge_timeout + TAIL_REPAIR.max(bounds.view_hold);
     for span in faults.spans() {
         let Some(failed) = span.of.filter(|_| fails(span)) else { continue };
         let deadline = faults.deadline(span.from, Some(failed), allowed);
-        let outlasts = span.kind == Kind::Frozen && span.to < deadline;
-        if outlasts || !is_within(h, deadline) {
+        let resumes_in_time = span.kind == Kind::Frozen && span.to < deadline;
+        if resumes_in_time || !is_within(h, deadline) {
             continue;
         }
-        for life in survivors(h, span.from, deadline, failed) {
+        for incarnation in survivors(h, span.from, deadline, failed) {
             tally::checked("A13", 1);
-            let view = view_at(h, life, deadline);
+            let view = view_at(h, incarnation, deadline);
             if let Some(v) = view.filter(|v| v.contains(h.id(failed))) {
                 let text = format!(
-                    "is in {} at {deadline}, though {} failed at {}",
+                    "is still in {} at {deadline}, although {} failed at {}",
                     transcript::view(&v, h),
                     h.name(failed),
                     span.from
                 );
-                found.push(by(h, "A13", life, &text));
+                found.push(by(h, "A13", incarnation, &text));
             }
         }
     }
@@ -63,66 +65,67 @@ fn fails(span: &Span) -> bool {
     }
 }
 
-/// A15: with a coordinator that lives and is reachable a process is in its first view in time:
-/// within one join timeout where nothing happens at all, else within three, for it may have heard
-/// first of a coordinator that is gone.
+/// A15: a process installs its first view in time if a coordinator is alive and reachable.
+///
+/// The bound is one join timeout in a calm run. Otherwise it is three, because the process may
+/// first discover a coordinator that has departed.
 fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<Violation> {
     let allowed = match c.calm {
         true => bounds.joining(),
         false => bounds.joining() * 3,
     };
     let mut found = Vec::new();
-    for (life, started) in starts(h) {
+    for (incarnation, started) in starts(h) {
         let deadline = started + allowed;
-        // Faults of before show themselves within the time of a view change.
+        // An earlier fault takes effect within the time of a view change.
         let since = earlier(started, bounds.view_change());
-        let joining = is_within(h, deadline) && !leaves_before(h, life, deadline);
-        if !joining || !is_led(h, life, started, deadline) {
+        let joining = is_within(h, deadline) && !leaves_before(h, incarnation, deadline);
+        if !joining || !has_coordinator(h, incarnation, started, deadline) {
             continue;
         }
         let limit = (!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults);
-        if tally::violates("A15", view_at(h, life, deadline).is_some(), limit) {
-            let text = format!("started at {started} and is in no view at {deadline}");
-            found.push(by(h, "A15", life, &text));
+        if tally::violates("A15", view_at(h, incarnation, deadline).is_some(), limit) {
+            let text = format!("started at {started} and has not installed a view by {deadline}");
+            found.push(by(h, "A15", incarnation, &text));
         }
     }
     found
 }
 
-/// Whether somebody leads a group from before `from` until after `to`.
-fn is_led(h: &History, joiner: Incarnation, from: Time, to: Time) -> bool {
+/// Returns whether a member other than `joiner` is coordinator at both `from` and `to`.
+fn has_coordinator(h: &History, joiner: Incarnation, from: Time, to: Time) -> bool {
     let position = position_after(h, from);
-    h.all_lives().filter(|l| *l != joiner).any(|l| {
+    h.all_incarnations().filter(|l| *l != joiner).any(|l| {
         role_at(h, l, position) == Some("coordinator")
             && !leaves_before(h, l, to)
             && role_at(h, l, position_after(h, to)) == Some("coordinator")
     })
 }
 
-/// A15: those who start at the same moment, and nobody else, are in one view in time.
+/// A15: processes that start simultaneously form one view in time, provided that no other process
+/// starts meanwhile.
 fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
-    const MOMENT: Duration = Duration::from_secs(1);
+    const START_WINDOW: Duration = Duration::from_secs(1);
     let all = starts(h);
     let Some((_, first)) = all.iter().min_by_key(|(_, at)| *at) else { return Vec::new() };
     let together: Vec<(Incarnation, Time)> =
-        all.iter().copied().filter(|(_, at)| at.since(*first) <= MOMENT).collect();
+        all.iter().copied().filter(|(_, at)| at.since(*first) <= START_WINDOW).collect();
     let last = together.iter().map(|(_, at)| *at).max().unwrap_or(*first);
     let deadline = last + bounds.merge();
-    let others = all.iter().any(|(_, at)| at.since(*first) > MOMENT && *at <= deadline);
-    let left = h.all_lives().any(|l| leaves_before(h, l, deadline));
+    let others = all.iter().any(|(_, at)| at.since(*first) > START_WINDOW && *at <= deadline);
+    let left = h.all_incarnations().any(|l| leaves_before(h, l, deadline));
     let limit = (!faults.none_in(Time::ZERO, deadline)).then_some(Limit::DeadlinesDuringFaults);
     if together.len() < 2 || others || left || !is_within(h, deadline) {
         return Vec::new();
     }
     let expected: BTreeSet<Uuid> = together.iter().map(|(l, _)| h.id(*l)).collect();
-    let lost = together.iter().filter(|(l, _)| {
+    let unjoined = together.iter().filter(|(l, _)| {
         let view = view_at(h, *l, deadline);
         let formed = view.is_some_and(|v| expected == v.members.iter().copied().collect());
         tally::violates("A15", formed, limit)
     });
-    let text =
-        format!("started with all the others and is not in one view with them at {deadline}");
-    lost.map(|(l, _)| by(h, "A15", *l, &text)).collect()
+    let text = format!("shares no view at {deadline} with all members that started with it");
+    unjoined.map(|(l, _)| by(h, "A15", *l, &text)).collect()
 }
 
 fn earlier(at: Time, by: Duration) -> Time {
@@ -130,28 +133,29 @@ fn earlier(at: Time, by: Duration) -> Time {
 }
 
 fn starts(h: &History) -> Vec<(Incarnation, Time)> {
-    let started = h.facts.iter().filter(|f| matches!(f.what, EventKind::Started));
-    started.filter_map(|f| Some((f.life?, f.at))).collect()
+    let started = h.facts.iter().filter(|f| matches!(f.event, EventKind::Started));
+    started.filter_map(|f| Some((f.incarnation?, f.at))).collect()
 }
 
-fn leaves_before(h: &History, life: Incarnation, at: Time) -> bool {
-    h.departure_of(life).is_some_and(|i| h.facts[i].at <= at)
+fn leaves_before(h: &History, incarnation: Incarnation, at: Time) -> bool {
+    h.departure_of(incarnation).is_some_and(|i| h.facts[i].at <= at)
 }
 
-/// Who started before `from` and goes on until after `to`.
+/// Returns the incarnations other than `except` that started before `from` and have not departed by
+/// `to`.
 fn survivors(h: &History, from: Time, to: Time, except: Incarnation) -> Vec<Incarnation> {
     let all = starts(h).into_iter().filter(|(l, at)| *l != except && *at < from);
     all.map(|(l, _)| l).filter(|l| !leaves_before(h, *l, to)).collect()
 }
 
-pub(super) fn view_at(h: &History, life: Incarnation, at: Time) -> Option<Arc<View>> {
-    let views = h.views_of(life);
+pub(super) fn view_at(h: &History, incarnation: Incarnation, at: Time) -> Option<Arc<View>> {
+    let views = h.views_of(incarnation);
     views.into_iter().rev().find(|(i, _)| h.facts[*i].at <= at).map(|(_, v)| v)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use rgroups_core::Trace;
 
@@ -163,13 +167,13 @@ mod tests {
         Time(seconds * 1_000_000_000)
     }
 
-    /// Nothing more happens until then.
+    /// Extends the run to `seconds` without a relevant event.
     fn until(h: &mut History, seconds: u64) {
         push_at(h, at(seconds), None, EventKind::Network("on".into()));
     }
 
     #[test]
-    fn a_dead_member_that_stays_in_a_view_breaks_a13() {
+    fn dead_member_left_in_view_violates_a13() {
         let mut h = together();
         push_at(&mut h, at(1), Some(C), EventKind::Died { power_off: true });
         install(&mut h, A, 4, A, &[A, B]);
@@ -180,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frozen_member_that_stays_in_a_view_breaks_a13_and_a_short_freeze_does_not() {
+    fn long_paused_member_left_in_view_violates_a13() {
         let mut h = together();
         push_at(&mut h, at(1), Some(C), EventKind::Frozen(true));
         until(&mut h, 90);
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_not_let_in_breaks_a15() {
+    fn unfinished_join_violates_a15() {
         let mut h = led_by_a();
         add(&mut h, B, "B");
         until(&mut h, 90);
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_let_in_breaks_nothing() {
+    fn completed_join_passes() {
         let mut h = led_by_a();
         add(&mut h, B, "B");
         install(&mut h, B, 2, A, &[A, B]);
@@ -219,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_start_that_ends_in_two_groups_breaks_a15() {
+    fn cold_start_into_two_groups_violates_a15() {
         let mut h = trio();
         install(&mut h, A, 1, A, &[A, B]);
         install(&mut h, B, 1, A, &[A, B]);

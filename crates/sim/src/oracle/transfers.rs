@@ -1,4 +1,4 @@
-//! What state transfer changes for the other oracles.
+//! Accounts for state transfer in the other oracles.
 //!
 //! A multicast that a transferred state contains counts as delivered through that state. While a
 //! member waits for a state, its stack installs views and receives multicasts that the application
@@ -17,47 +17,54 @@ use std::sync::Arc;
 /// The state transfers of a run. Positions are indices into [`History::facts`].
 #[derive(Default)]
 pub(super) struct Transfers {
-    /// From each request to its end, or to `usize::MAX`.
+    /// The range of each request, which ends at `usize::MAX` if the request never ended.
     fetches: Vec<(Incarnation, Range<usize>)>,
-    /// The first state of a member that contained a message.
+    /// The position at which a member first took a state that contained a message.
     covered: BTreeMap<(Incarnation, MessageId), usize>,
-    /// Where a member reported the loss of a message that the provider of its state had missed.
+    /// The position at which a member reported the loss of a message that the provider of its state
+    /// had missed.
     missed: BTreeMap<(Incarnation, MessageId), usize>,
-    /// Where a member reported that its state lacks messages of a sender.
+    /// The positions at which a member reported that its state lacks messages of a sender.
     reports: Vec<(Incarnation, Uuid, usize)>,
 }
 
 impl Transfers {
     pub(super) fn of(h: &History) -> Self {
-        let reports = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
-            EventKind::Trace(Trace::MissingFromState { from, .. }) => Some((f.life?, from, i)),
+        let reports = h.facts.iter().enumerate().filter_map(|(i, f)| match f.event {
+            EventKind::Trace(Trace::MissingFromState { from, .. }) => {
+                Some((f.incarnation?, from, i))
+            }
             _ => None,
         });
         let mut transfers = Self { reports: reports.collect(), ..Self::default() };
         let mut open: BTreeMap<(Incarnation, OpId), usize> = BTreeMap::new();
         let mut state: &[MessageId] = &[];
         for (i, f) in h.facts.iter().enumerate() {
-            let Some(life) = f.life else { continue };
-            match &f.what {
-                EventKind::FetchesState(op, _) => drop(open.insert((life, *op), i)),
+            let Some(incarnation) = f.incarnation else { continue };
+            match &f.event {
+                EventKind::FetchesState(op, _) => drop(open.insert((incarnation, *op), i)),
                 EventKind::StateTaken(contents) => {
                     state = contents;
                     for m in state {
-                        transfers.covered.entry((life, *m)).or_insert(i);
+                        transfers.covered.entry((incarnation, *m)).or_insert(i);
                     }
                 }
                 EventKind::StateFetched(op, end) => {
-                    let began = open.remove(&(life, *op)).unwrap_or(i);
-                    transfers.fetches.push((life, began..i));
-                    if let StateEnded::Given(provider, _) = end
-                        && let Some(provider) = h.life_of(*provider)
+                    let began = open.remove(&(incarnation, *op)).unwrap_or(i);
+                    transfers.fetches.push((incarnation, began..i));
+                    if let StateEnded::Received(provider, _) = end
+                        && let Some(provider) = h.incarnation_of(*provider)
                         && !transfers.reports.is_empty()
                     {
-                        for m in missed_by(h, provider, state, cut(h, life, provider, began..i)..i)
-                        {
+                        for m in missed_by(
+                            h,
+                            provider,
+                            state,
+                            cut(h, incarnation, provider, began..i)..i,
+                        ) {
                             let sender = h.id(h.message(m).sender);
-                            if let Some(at) = transfers.report(life, sender, began) {
-                                transfers.missed.entry((life, m)).or_insert(at);
+                            if let Some(at) = transfers.report(incarnation, sender, began) {
+                                transfers.missed.entry((incarnation, m)).or_insert(at);
                             }
                         }
                     }
@@ -65,131 +72,158 @@ impl Transfers {
                 _ => {}
             }
         }
-        transfers.fetches.extend(open.into_iter().map(|((life, _), i)| (life, i..usize::MAX)));
+        transfers
+            .fetches
+            .extend(open.into_iter().map(|((incarnation, _), i)| (incarnation, i..usize::MAX)));
         transfers
     }
 
-    /// Where `life` first took a state that contains `m`.
-    pub(super) fn covered_at(&self, life: Incarnation, m: MessageId) -> Option<usize> {
-        self.covered.get(&(life, m)).copied()
+    /// Returns the position at which `incarnation` first took a state that contains `m`.
+    pub(super) fn covered_at(&self, incarnation: Incarnation, m: MessageId) -> Option<usize> {
+        self.covered.get(&(incarnation, m)).copied()
     }
 
-    /// Whether `life` took a state that contains `m` before position `end`.
-    pub(super) fn covers(&self, life: Incarnation, m: MessageId, end: usize) -> bool {
-        self.covered_at(life, m).is_some_and(|at| at < end)
+    /// Returns whether `incarnation` took a state that contains `m` before position `end`.
+    pub(super) fn covers(&self, incarnation: Incarnation, m: MessageId, end: usize) -> bool {
+        self.covered_at(incarnation, m).is_some_and(|at| at < end)
     }
 
-    /// Where `life` first reported, after position `start`, that its state lacks messages of `sender`.
-    pub(super) fn report(&self, life: Incarnation, sender: Uuid, start: usize) -> Option<usize> {
+    /// Returns the first position after `start` at which `incarnation` reported that its state
+    /// lacks messages of `sender`.
+    pub(super) fn report(
+        &self,
+        incarnation: Incarnation,
+        sender: Uuid,
+        start: usize,
+    ) -> Option<usize> {
         let mut reports = self.reports.iter();
-        reports.find(|(l, from, at)| (*l, *from) == (life, sender) && *at > start).map(|r| r.2)
+        reports
+            .find(|(l, from, at)| (*l, *from) == (incarnation, sender) && *at > start)
+            .map(|r| r.2)
     }
 
-    /// Where the application of `life` saw a multicast that [`in_stack_order`] has put at `position`:
-    /// if it was held back, only after the state.
-    pub(super) fn seen_at(&self, life: Incarnation, position: usize) -> usize {
-        self.fetches_of(life).find(|f| f.contains(&position)).map_or(position, |f| f.end)
+    /// Returns the position at which the application of `incarnation` saw a multicast that
+    /// [`in_stack_order`] has put at `position`. A held-back multicast is seen only after the
+    /// state.
+    pub(super) fn seen_at(&self, incarnation: Incarnation, position: usize) -> usize {
+        self.fetches_of(incarnation).find(|f| f.contains(&position)).map_or(position, |f| f.end)
     }
 
-    /// The limit that applies if `life` took the state of a provider that missed `m`, and reported
-    /// a loss before `end`.
-    pub(super) fn limit(&self, life: Incarnation, m: MessageId, end: usize) -> Option<Limit> {
-        self.missed.get(&(life, m)).filter(|at| **at < end).map(|_| Limit::IncompleteProvider)
+    /// Returns the limit that applies if `incarnation` took the state of a provider that missed
+    /// `m`, and reported a loss before `end`.
+    pub(super) fn limit(
+        &self,
+        incarnation: Incarnation,
+        m: MessageId,
+        end: usize,
+    ) -> Option<Limit> {
+        self.missed
+            .get(&(incarnation, m))
+            .filter(|at| **at < end)
+            .map(|_| Limit::IncompleteProvider)
     }
 
-    /// Whether a state ever took the place of `m` at `life`: it contains `m`, or the loss was reported.
-    pub(super) fn replaces(&self, life: Incarnation, m: MessageId) -> bool {
-        self.covered.contains_key(&(life, m)) || self.missed.contains_key(&(life, m))
+    /// Returns whether a state ever replaced `m` at `incarnation`: the state contains `m`, or the
+    /// loss was reported.
+    pub(super) fn replaces(&self, incarnation: Incarnation, m: MessageId) -> bool {
+        self.covered.contains_key(&(incarnation, m)) || self.missed.contains_key(&(incarnation, m))
     }
 
-    /// The intervals in which `life` waited for a state.
-    pub(super) fn fetches_of(&self, life: Incarnation) -> impl Iterator<Item = &Range<usize>> {
-        self.fetches.iter().filter(move |(l, _)| *l == life).map(|(_, during)| during)
+    /// Returns the ranges in which `incarnation` waited for a state.
+    pub(super) fn fetches_of(
+        &self,
+        incarnation: Incarnation,
+    ) -> impl Iterator<Item = &Range<usize>> {
+        self.fetches.iter().filter(move |(l, _)| *l == incarnation).map(|(_, during)| during)
     }
 
-    /// Whether `life` was waiting for a state at some position in `during`.
-    pub(super) fn is_fetching(&self, life: Incarnation, during: Range<usize>) -> bool {
-        self.fetches_of(life).any(|f| f.start < during.end && during.start < f.end)
+    /// Returns whether `incarnation` was waiting for a state at some position in `during`.
+    pub(super) fn is_fetching(&self, incarnation: Incarnation, during: Range<usize>) -> bool {
+        self.fetches_of(incarnation).any(|f| f.start < during.end && during.start < f.end)
     }
 }
 
-/// Where `provider` was last asked for its state by `requester` during a transfer.
+/// Returns the position at which `provider` last received a state request from `requester` during a
+/// transfer.
 fn cut(
     h: &History,
     requester: Incarnation,
     provider: Incarnation,
     transfer: Range<usize>,
 ) -> usize {
-    let asked = |f: &Fact| matches!(f.what, EventKind::StateRequested(by) if by == h.id(requester));
-    let last =
-        transfer.clone().rfind(|i| h.facts[*i].life == Some(provider) && asked(&h.facts[*i]));
+    let asked =
+        |f: &Fact| matches!(f.event, EventKind::StateRequested(by) if by == h.id(requester));
+    let last = transfer
+        .clone()
+        .rfind(|i| h.facts[*i].incarnation == Some(provider) && asked(&h.facts[*i]));
     last.unwrap_or(transfer.start)
 }
 
-/// Multicasts sent before the end of a transfer that are not in its state, and that the provider did
-/// not deliver after the cut either.
+/// Returns the multicasts sent before the end of a transfer that are not in its state, and that the
+/// provider did not deliver after the cut either.
 fn missed_by(
     h: &History,
     provider: Incarnation,
     state: &[MessageId],
     transfer: Range<usize>,
 ) -> Vec<MessageId> {
-    let later = h.facts[transfer.start..].iter().filter_map(|f| match f.what {
-        EventKind::Delivered { message, .. } if f.life == Some(provider) => Some(message),
+    let later = h.facts[transfer.start..].iter().filter_map(|f| match f.event {
+        EventKind::Delivered { message, .. } if f.incarnation == Some(provider) => Some(message),
         _ => None,
     });
     let has: BTreeSet<MessageId> = later.chain(state.iter().copied()).collect();
-    let sent = h.facts[..transfer.end].iter().filter_map(|f| match f.what {
+    let sent = h.facts[..transfer.end].iter().filter_map(|f| match f.event {
         EventKind::Sent(m) if h.message(m).to.is_none() => Some(m),
         _ => None,
     });
     sent.filter(|m| !has.contains(m)).collect()
 }
 
-/// Which views [`in_stack_order`] reports.
+/// The views that [`in_stack_order`] includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Views {
-    /// Those that the application saw in the end.
+    /// The views that the application eventually saw.
     Seen,
-    /// Also those that were still held back when the member ended.
+    /// All installed views, including those that were still held back when the member ended.
     Installed,
 }
 
-/// The history with each held-back view moved to where the stack installed it. The multicasts that
-/// were held back in front of a view move with it, so their order relative to views is unchanged.
+/// Returns the history with each held-back view moved to the position at which the stack installed
+/// it. The multicasts that were held back in front of a view move with it, so their order relative
+/// to views is unchanged.
 pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
-    if !h.facts.iter().any(|f| matches!(f.what, EventKind::FetchesState(..))) {
+    if !h.facts.iter().any(|f| matches!(f.event, EventKind::FetchesState(..))) {
         return Cow::Borrowed(h);
     }
-    // Where each fact goes: directly after the fact at this position.
+    // For each fact, the position of the fact that it will directly follow.
     let mut places: Vec<usize> = (0..h.facts.len()).collect();
     let mut known: BTreeMap<ViewId, &Arc<View>> = BTreeMap::new();
     let mut installed: BTreeMap<(Incarnation, ViewId), usize> = BTreeMap::new();
     let mut multicasts: BTreeMap<Incarnation, Vec<usize>> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
-        let Some(life) = f.life else { continue };
-        match &f.what {
+        let Some(incarnation) = f.incarnation else { continue };
+        match &f.event {
             EventKind::Trace(Trace::ViewPassed { view, .. }) => {
-                installed.entry((life, *view)).or_insert_with(|| end_of_turn(h, i));
+                installed.entry((incarnation, *view)).or_insert_with(|| end_of_turn(h, i));
             }
             EventKind::Trace(Trace::ViewHeld(view)) => drop(known.insert(view.id, view)),
             EventKind::Delivered { multicast: true, .. } => {
-                multicasts.entry(life).or_default().push(i)
+                multicasts.entry(incarnation).or_default().push(i)
             }
             EventKind::View(view) => {
                 known.insert(view.id, view);
-                let before = multicasts.remove(&life).unwrap_or_default();
-                let Some(at) = installed.remove(&(life, view.id)) else { continue };
+                let before = multicasts.remove(&incarnation).unwrap_or_default();
+                let Some(at) = installed.remove(&(incarnation, view.id)) else { continue };
                 before.into_iter().chain([i]).for_each(|n| places[n] = n.min(at));
             }
             _ => {}
         }
     }
     let mut facts: Vec<(usize, Fact)> = places.into_iter().zip(h.facts.iter().cloned()).collect();
-    for ((life, id), at) in installed.into_iter().filter(|_| views == Views::Installed) {
+    for ((incarnation, id), at) in installed.into_iter().filter(|_| views == Views::Installed) {
         let Some(view) = known.get(&id) else { continue };
-        let what = EventKind::View(Arc::clone(view));
-        facts.push((at, Fact { at: h.facts[at].at, life: Some(life), what }));
+        let event = EventKind::View(Arc::clone(view));
+        facts.push((at, Fact { at: h.facts[at].at, incarnation: Some(incarnation), event }));
     }
     facts.sort_by_key(|(place, _)| *place);
     let facts = facts.into_iter().map(|(place, f)| Fact { at: h.facts[place].at, ..f });
@@ -198,26 +232,28 @@ pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
     Cow::Owned(moved)
 }
 
-/// The last fact of the turn to which the fact at `position` belongs.
+/// Returns the position of the last fact in the turn that contains `position`.
 fn end_of_turn(h: &History, position: usize) -> usize {
     let first = &h.facts[position];
-    let turn = h.facts[position..].iter().take_while(|f| f.at == first.at && f.life == first.life);
+    let turn = h.facts[position..]
+        .iter()
+        .take_while(|f| f.at == first.at && f.incarnation == first.incarnation);
     position + turn.count() - 1
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     /// B takes the state of C while a multicast of A is in flight; the run comes to rest.
-    fn judged(in_state: bool, provider_delivers: bool, reported: bool) -> Vec<&'static str> {
+    fn violations(in_state: bool, provider_delivers: bool, reported: bool) -> Vec<&'static str> {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
         push(&mut h, B, EventKind::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
         push(&mut h, B, EventKind::StateTaken(in_state.then_some(m).into_iter().collect()));
-        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Given(id(C), 0)));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Received(id(C), 0)));
         if reported {
             push(&mut h, B, EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 }));
         }
@@ -230,20 +266,20 @@ mod tests {
     }
 
     #[test]
-    fn a_multicast_is_delivered_through_a_state_only_if_the_state_contains_it() {
-        assert_eq!(judged(true, true, false), [""; 0]);
-        assert_eq!(judged(false, true, false), ["C7"]);
-        assert_eq!(judged(false, true, true), ["C7"]);
+    fn state_covers_only_the_multicasts_it_contains() {
+        assert_eq!(violations(true, true, false), [""; 0]);
+        assert_eq!(violations(false, true, false), ["C7"]);
+        assert_eq!(violations(false, true, true), ["C7"]);
     }
 
     #[test]
-    fn a_state_may_lack_what_its_provider_never_had_only_if_that_is_reported() {
-        assert_eq!(judged(false, false, true), [""; 0]);
-        assert_eq!(judged(false, false, false), ["C7"]);
+    fn message_missed_by_provider_must_be_reported() {
+        assert_eq!(violations(false, false, true), [""; 0]);
+        assert_eq!(violations(false, false, false), ["C7"]);
     }
 
     #[test]
-    fn a_held_back_view_moves_to_its_installation_with_the_multicasts_before_it() {
+    fn held_back_view_moves_with_earlier_multicasts() {
         let mut h = together();
         push(&mut h, B, EventKind::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
         let (before, after) = (send(&mut h, C, None), send(&mut h, A, None));
@@ -258,7 +294,8 @@ mod tests {
         install(&mut h, B, 4, A, &[A, B]);
         deliver(&mut h, B, after);
         let moved = in_stack_order(&h, Views::Seen);
-        let last: Vec<_> = moved.facts.iter().rev().take(4).map(|f| (f.life, f.at)).collect();
+        let last: Vec<_> =
+            moved.facts.iter().rev().take(4).map(|f| (f.incarnation, f.at)).collect();
         assert_eq!(last[2..], [(Some(B), stack_time); 2]);
         assert_eq!(last[0].1, h.facts.last().unwrap().at);
         assert_eq!(moved.views_of(B)[1].0, h.facts.len() - 3);

@@ -1,26 +1,37 @@
-//! M3 and M4: what the transport keeps. One connection for each pair, and nothing of strangers.
+//! Checks the state of the transport: one connection per pair of members (M3), and no state for
+//! foreign traffic (M4).
 
 use super::faults::by;
 use super::{Violation, tally};
 use crate::history::{EventKind, Fact, History};
 
-/// Checks M3 and M4 in what was sampled at rest.
+/// Checks M3 and M4 in the samples taken at rest.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
-    h.facts.iter().filter_map(|f| judge(h, f)).collect()
+    h.facts.iter().filter_map(|f| check_sample(h, f)).collect()
 }
 
-fn judge(h: &History, f: &Fact) -> Option<Violation> {
-    match &f.what {
+fn check_sample(h: &History, f: &Fact) -> Option<Violation> {
+    match &f.event {
         EventKind::ConnectedTo(peers) => {
             tally::checked("M3", peers.len());
-            let (_, twice) = peers.iter().enumerate().find(|(i, p)| peers[..*i].contains(p))?;
-            Some(by(h, "M3", f.life?, &format!("has two connections to {}", h.name(*twice))))
+            let (_, duplicate) = peers.iter().enumerate().find(|(i, p)| peers[..*i].contains(p))?;
+            Some(by(
+                h,
+                "M3",
+                f.incarnation?,
+                &format!("has two connections to {}", h.name(*duplicate)),
+            ))
         }
-        EventKind::Knows(peers) => {
+        EventKind::KnownPeers(peers) => {
             tally::checked("M4", peers.len());
-            let stranger = peers.iter().find(|m| h.life_of(**m).is_none())?;
-            Some(by(h, "M4", f.life?, &format!("remembers {stranger}, who is not of this cluster")))
+            let foreign = peers.iter().find(|m| h.incarnation_of(**m).is_none())?;
+            Some(by(
+                h,
+                "M4",
+                f.incarnation?,
+                &format!("keeps state for the foreign address {foreign}"),
+            ))
         }
         _ => None,
     }
@@ -28,12 +39,12 @@ fn judge(h: &History, f: &Fact) -> Option<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::connections::Incarnation;
 
     #[test]
-    fn a_second_connection_to_a_member_breaks_m3() {
+    fn duplicate_connection_violates_m3() {
         let mut h = together();
         push(&mut h, A, EventKind::ConnectedTo(vec![B, C]));
         assert_eq!(check(&h), []);
@@ -42,11 +53,11 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_cluster_breaks_m4() {
+    fn foreign_address_violates_m4() {
         let mut h = together();
-        push(&mut h, A, EventKind::Knows(vec![id(B)]));
+        push(&mut h, A, EventKind::KnownPeers(vec![id(B)]));
         assert_eq!(check(&h), []);
-        push(&mut h, A, EventKind::Knows(vec![id(B), id(Incarnation(9))]));
+        push(&mut h, A, EventKind::KnownPeers(vec![id(B), id(Incarnation(9))]));
         assert_eq!(names(&check(&h)), ["M4"]);
     }
 }

@@ -1,5 +1,7 @@
-//! C17 and O1: two runs of one seed, compared. The same stack gives the same run; another packaging
-//! (smaller packets, messages cut into more parts) gives other runs with the same deliveries.
+//! Compares two runs of one seed (C17 and O1).
+//!
+//! The same stack must produce the same run. Different bundling and fragmentation (smaller packets,
+//! more fragments) produce a different run with the same deliveries.
 
 use super::transfers::Transfers;
 use super::{Violation, tally};
@@ -8,24 +10,26 @@ use crate::history::{EventKind, History, MessageId};
 use rgroups_core::OpResult;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// O1: the hashes of the transcripts of the same seed, run twice.
+/// Checks O1: two runs of `seed` have the same transcript hash.
 #[must_use]
 pub fn same_run(seed: u64, first: u64, second: u64) -> Option<Violation> {
     tally::violates("O1", first == second, None).then(|| {
-        let text = format!("seed {seed} gave the transcripts {first:016x} and {second:016x}");
+        let text =
+            format!("seed {seed} produced different transcripts, {first:016x} and {second:016x}");
         Violation::new("O1", text)
     })
 }
 
-/// C17: each pair of processes has the same sequence of ordered deliveries in both runs. Compared is
-/// what was sent when everybody was in its last view, and accepted in both runs: who had joined
-/// when, and for what there was room, is a matter of time.
+/// Checks C17: each pair of processes has the same sequence of ordered deliveries in both runs.
+///
+/// Only messages that were sent after the last view change and accepted in both runs are compared,
+/// because the order of joins and the available capacity depend on timing.
 #[must_use]
 pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     let in_other = counterparts(one, other);
     let in_one: BTreeMap<MessageId, MessageId> = in_other.iter().map(|(a, b)| (*b, *a)).collect();
     let comparable = [one, other].map(comparable);
-    // The cut of a state falls elsewhere in each run, so it covers different messages.
+    // The cut of a state differs between the runs, so the state covers different messages.
     let transfers = [one, other].map(Transfers::of);
     let wanted = |to: Incarnation, m: MessageId| {
         let counts =
@@ -42,7 +46,7 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
         let shown = |m: Option<&MessageId>| m.map_or("nothing".into(), |m| format!("#{}", m.0));
         let (receiver, sender, _) = pair;
         let text = format!(
-            "{} got of {} as number {at}: {} in one run, {} in the other",
+            "delivery {at} at {} from {} is {} in one run and {} in the other",
             one.name(receiver),
             one.name(sender),
             shown(x.get(at)),
@@ -53,28 +57,31 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     differ.collect()
 }
 
-/// Receiver, sender, and whether to all.
+/// A receiver, a sender, and whether the messages are multicasts.
 type Pair = (Incarnation, Incarnation, bool);
 
-/// The id in `other` of each message of `one`. A process that has left skips its remaining sends,
-/// which shifts all later ids, so messages are matched from the end of each sender's list.
+/// Maps each message of `one` to its id in `other`. A process that has left skips its remaining
+/// sends, which shifts all later ids, so messages are matched from the end of each sender's list.
 fn counterparts(one: &History, other: &History) -> BTreeMap<MessageId, MessageId> {
-    let latest_first = |h: &History, life: Incarnation| -> Vec<MessageId> {
+    let latest_first = |h: &History, incarnation: Incarnation| -> Vec<MessageId> {
         let ids = (0..h.messages.len()).rev().map(|i| MessageId(i as _));
-        ids.filter(|m| h.message(*m).sender == life).collect()
+        ids.filter(|m| h.message(*m).sender == incarnation).collect()
     };
-    let pairs = |life| latest_first(one, life).into_iter().zip(latest_first(other, life));
-    one.all_lives().flat_map(pairs).collect()
+    let pairs = |incarnation| {
+        latest_first(one, incarnation).into_iter().zip(latest_first(other, incarnation))
+    };
+    one.all_incarnations().flat_map(pairs).collect()
 }
 
-/// The deliveries of each pair. `wanted` selects them and translates their ids.
+/// Returns the deliveries of each pair. `wanted` selects them and translates their ids.
 fn sequences(
     h: &History,
     wanted: impl Fn(Incarnation, MessageId) -> Option<MessageId>,
 ) -> BTreeMap<Pair, Vec<MessageId>> {
     let mut found: BTreeMap<Pair, Vec<MessageId>> = BTreeMap::new();
     for f in &h.facts {
-        if let (Some(to), EventKind::Delivered { message, multicast, .. }) = (f.life, &f.what)
+        if let (Some(to), EventKind::Delivered { message, multicast, .. }) =
+            (f.incarnation, &f.event)
             && let Some(id) = wanted(to, *message)
         {
             let pair = (to, h.message(*message).sender, *multicast);
@@ -84,14 +91,15 @@ fn sequences(
     found
 }
 
-/// Ordered messages that were sent after the last view before the end, and accepted.
+/// Returns the ordered messages that were sent and accepted between the last view change and
+/// [`Phase::End`](crate::history::Phase::End).
 fn comparable(h: &History) -> BTreeSet<MessageId> {
     let end = h.phase(crate::history::Phase::End).unwrap_or(h.facts.len());
-    let views = h.facts[..end].iter().rposition(|f| matches!(f.what, EventKind::View(_)));
+    let views = h.facts[..end].iter().rposition(|f| matches!(f.event, EventKind::View(_)));
     let mut sent = BTreeSet::new();
     let mut accepted = BTreeSet::new();
     for f in h.facts[..end].iter().skip(views.unwrap_or_default()) {
-        match &f.what {
+        match &f.event {
             EventKind::Sent(m) if h.message(*m).ordered => {
                 sent.insert(*m);
             }
@@ -106,7 +114,7 @@ fn comparable(h: &History) -> BTreeSet<MessageId> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     fn names_of(one: &History, other: &History) -> Vec<&'static str> {
@@ -123,12 +131,12 @@ mod tests {
     }
 
     #[test]
-    fn runs_with_the_same_deliveries_break_nothing() {
+    fn runs_with_equal_deliveries_pass() {
         assert!(names_of(&run([0, 1]), &run([0, 1])).is_empty());
     }
 
     #[test]
-    fn a_send_that_one_run_skipped_does_not_shift_the_comparison() {
+    fn skipped_send_does_not_shift_the_comparison() {
         let mut longer = together();
         send(&mut longer, C, None);
         for m in [send(&mut longer, A, None), send(&mut longer, A, None)] {
@@ -139,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn runs_with_different_deliveries_break_c17() {
+    fn different_deliveries_violate_c17() {
         assert_eq!(names_of(&run([0, 1]), &run([1, 0])), ["C17"]);
         assert_eq!(names_of(&run([0, 1]), &run([0, 0])), ["C17"]);
     }
 
     #[test]
-    fn different_transcripts_of_one_seed_break_o1() {
+    fn different_transcripts_violate_o1() {
         assert_eq!(same_run(7, 1, 1), None);
         assert_eq!(same_run(7, 1, 2).map(|v| v.invariant), Some("O1"));
     }

@@ -1,5 +1,8 @@
-//! D4: in uniform order, what a member delivers every other member of its view has. So each of them delivers
-//! it too, unless it ends in that view: also if the first one dies, and whichever side of a split they are on.
+//! Checks uniform total order (D4).
+//!
+//! A member delivers a message only once every other member of its view has it. Each of them
+//! therefore delivers it too, unless it ends in that view. This holds even if the first member
+//! crashes, and on every side of a partition.
 
 use super::transfers::{Transfers, Views, in_stack_order};
 use super::{Limit, Violation, tally};
@@ -18,42 +21,45 @@ pub fn check(h: &History) -> Option<Violation> {
     let mut outlived: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
     let mut sent_in: BTreeMap<MessageId, ViewId> = BTreeMap::new();
     let mut delivered: BTreeSet<(MessageId, Incarnation)> = BTreeSet::new();
-    // Who first delivered a message in a view, with and without a warning.
-    let mut promised: BTreeMap<(MessageId, ViewId, bool), Incarnation> = BTreeMap::new();
-    for (life, what) in h.facts.iter().filter_map(|f| Some((f.life?, &f.what))) {
-        match what {
+    // The first member that delivered each message in a view, with and without a `NotUniform`
+    // warning.
+    let mut first_delivery: BTreeMap<(MessageId, ViewId, bool), Incarnation> = BTreeMap::new();
+    for (incarnation, event) in h.facts.iter().filter_map(|f| Some((f.incarnation?, &f.event))) {
+        match event {
             EventKind::View(view) => {
-                warned.remove(&life);
-                if let Some(before) = views.insert(life, view.id) {
-                    outlived.entry(before).or_default().push(life);
+                warned.remove(&incarnation);
+                if let Some(before) = views.insert(incarnation, view.id) {
+                    outlived.entry(before).or_default().push(incarnation);
                 }
             }
-            EventKind::NotUniform => drop(warned.insert(life)),
-            EventKind::Sent(m) => sent_in.extend(views.get(&life).map(|view| (*m, *view))),
+            EventKind::NotUniform => drop(warned.insert(incarnation)),
+            EventKind::Sent(m) => sent_in.extend(views.get(&incarnation).map(|view| (*m, *view))),
             EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).ordered =>
             {
-                delivered.insert((*message, life));
-                if let Some(view) = views.get(&life) {
-                    promised.entry((*message, *view, warned.contains(&life))).or_insert(life);
+                delivered.insert((*message, incarnation));
+                if let Some(view) = views.get(&incarnation) {
+                    first_delivery
+                        .entry((*message, *view, warned.contains(&incarnation)))
+                        .or_insert(incarnation);
                 }
             }
             _ => {}
         }
     }
-    promised.into_iter().find_map(|((m, view, warned), by)| {
+    first_delivery.into_iter().find_map(|((m, view, warned), by)| {
         let wants = |l: &&Incarnation| h.message(m).loopback || h.message(m).sender != **l;
-        let was_there = |l: &Incarnation| {
+        let was_member = |l: &Incarnation| {
             sent_in.get(&m).and_then(|v| outlived.get(v)).is_some_and(|all| all.contains(l))
         };
         let lacks = outlived.get(&view)?.iter().filter(wants).find(|l| {
             let has = delivered.contains(&(m, **l)) || transfers.covers(**l, m, usize::MAX);
             let limit = warned.then_some(Limit::NonUniformDelivery);
-            let limit = limit.or((!was_there(l)).then_some(Limit::SentBeforeJoin));
+            let limit = limit.or((!was_member(l)).then_some(Limit::SentBeforeJoin));
             tally::violates("D4", has, limit.or(transfers.limit(**l, m, usize::MAX)))
         })?;
         let text = format!(
-            "{} delivered #{} as uniform, and {} never did",
+            "{} delivered #{} as uniform, but {} never delivered it",
             h.name(by),
             m.0,
             h.name(*lacks)
@@ -64,20 +70,20 @@ pub fn check(h: &History) -> Option<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
-    fn a_message_that_only_one_part_delivers_breaks_d4_unless_that_was_said() {
-        for said in [false, true] {
+    fn unreported_non_uniform_delivery_violates_d4() {
+        for reported in [false, true] {
             let mut h = together();
             let m = send(&mut h, A, None);
-            if said {
+            if reported {
                 push(&mut h, A, EventKind::NotUniform);
             }
             deliver(&mut h, A, m);
             install(&mut h, B, 4, B, &[B, C]);
-            assert_eq!(check(&h).map(|v| v.invariant), (!said).then_some("D4"));
+            assert_eq!(check(&h).map(|v| v.invariant), (!reported).then_some("D4"));
         }
     }
 }

@@ -1,5 +1,7 @@
-//! F in stacks with windows (NAKACK4, UNICAST4): what waits for acknowledgements and what waits for
-//! the application both stay below the size of a window.
+//! Checks memory bounds (F) in stacks with bounded windows (NAKACK4, UNICAST4).
+//!
+//! The window capacity bounds both the unacknowledged messages and the messages that the
+//! application has not read.
 
 use super::faults::Faults;
 use super::{Conditions, Limit, Violation, Windows, exclusions, tally};
@@ -8,81 +10,86 @@ use crate::history::{EventKind, History};
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use rgroups_core::{Time, Trace, Uuid};
 
-/// Messages of the membership, which never wait for room, in one window.
+/// The allowance per window for membership messages, which never wait for capacity.
 const CONTROL_MESSAGES: u64 = 64;
-/// Their bytes.
+/// The allowance per window for membership messages, in bytes.
 const CONTROL_BYTES: u64 = 20_000;
 
 /// Checks F1 and F2 in every sample.
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     let mut found = Vec::new();
-    let state_window = h.facts.iter().find_map(|f| match f.what {
+    let state_window = h.facts.iter().find_map(|f| match f.event {
         EventKind::StateUnread { window, .. } => Some(window),
         _ => None,
     });
     for (i, f) in h.facts.iter().enumerate() {
-        if let (Some(life), EventKind::Windows(list)) = (f.life, &f.what) {
-            found.extend(list.iter().filter_map(|g| too_full(h, c, w, state_window, (i, life), g)));
+        if let (Some(incarnation), EventKind::Windows(list)) = (f.incarnation, &f.event) {
+            found.extend(
+                list.iter()
+                    .filter_map(|g| window_overflow(h, c, w, state_window, (i, incarnation), g)),
+            );
         }
     }
-    for (_, life, from, bytes, exempt) in exclusions::unread(h) {
-        found.extend(too_much(h, c, w, life, from, bytes, exempt));
+    for (_, incarnation, from, bytes, exempt) in exclusions::unread(h) {
+        found.extend(unread_overflow(h, c, w, incarnation, from, bytes, exempt));
     }
     found
 }
 
-/// F1: a send window holds what it may and what may not wait. A receive window holds what is ahead
-/// of its turn.
-fn too_full(
+/// F1: a send window holds at most its capacity plus the messages that must not wait. A receive
+/// window holds the messages that arrived out of order.
+fn window_overflow(
     h: &History,
     c: &Conditions,
     w: &Windows,
     state_window: Option<u64>,
-    (sampled, life): (usize, Incarnation),
+    (sampled, incarnation): (usize, Incarnation),
     g: &WindowGauge,
 ) -> Option<Violation> {
     let sends = match g.kind {
-        WindowKind::Multicast => g.peer == h.id(life),
+        WindowKind::Multicast => g.peer == h.id(incarnation),
         WindowKind::UnicastSend => true,
         WindowKind::UnicastReceive => false,
     };
     // A streamed state, a state in one message and messages flagged NO_FC have bounds of their own.
     let state = state_window.unwrap_or(c.state_padding);
     let state = if g.kind == WindowKind::UnicastSend { state } else { 0 };
-    let no_fc = h.no_fc_bytes(if sends { h.id(life) } else { g.peer });
+    let no_fc = h.no_fc_bytes(if sends { h.id(incarnation) } else { g.peer });
     let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES + state + no_fc;
-    // Receivers of unicasts have a limit of their own, far above.
+    // Unicast receive windows have a separate, much higher limit.
     let bounded = g.kind != WindowKind::UnicastReceive;
     let has_slots_for = |messages: u64| {
         let excess = messages.saturating_sub(w.messages + CONTROL_MESSAGES);
-        excess == 0 || excess <= no_fc_fragments(h, c, life, g).min(w.messages)
+        excess == 0 || excess <= no_fc_fragments(h, c, incarnation, g).min(w.messages)
     };
     let fits = |messages: u64, held: u64| {
         (!sends || has_slots_for(messages)) && (!bounded || held <= bytes)
     };
     let fits_without_control = || {
-        let (messages, bytes) = control_traffic(h, sampled, life, g);
-        // Only a state has many bytes, and it keeps its own bound while acknowledgements are prompt.
+        let (messages, bytes) = control_traffic(h, sampled, incarnation, g);
+        // A state is the only large control traffic, and it keeps its own bound while
+        // acknowledgements are prompt.
         let bytes = if acknowledgements_may_lag(h, c, sampled) { bytes } else { 0 };
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
     let holds = fits(g.messages, g.bytes);
     let exempt = (!holds && sends && fits_without_control()).then_some(Limit::ControlTraffic);
     tally::violates("F1", holds, exempt).then(|| {
-        let (who, peer, kind) = (h.name(life), h.name_of(g.peer), g.kind);
+        let (name, peer, kind) = (h.name(incarnation), h.name_of(g.peer), g.kind);
         let text = format!(
-            "{who} holds {} messages and {} bytes ({kind:?} of {peer}), limits {} and {bytes}",
+            "{name} holds {} messages and {} bytes ({kind:?} window of {peer}), \
+             limits {} and {bytes}",
             g.messages, g.bytes, w.messages
         );
         Violation::new("F1", text)
     })
 }
 
-/// The most sequence numbers of a send window that the application's `NO_FC` messages can have used.
-/// They may fill the window to twice its capacity.
-fn no_fc_fragments(h: &History, c: &Conditions, life: Incarnation, g: &WindowGauge) -> u64 {
-    let sent = h.messages.iter().filter(|m| m.sender == life && m.no_fc && m.reliable);
+/// Returns the maximum number of seqnos in a send window that the application's `NO_FC` messages
+/// can have used. They may fill the window to twice its capacity.
+fn no_fc_fragments(h: &History, c: &Conditions, incarnation: Incarnation, g: &WindowGauge) -> u64 {
+    let sent = h.messages.iter().filter(|m| m.sender == incarnation && m.no_fc && m.reliable);
     let in_this_window = sent.filter(|m| match &m.to {
         None => g.kind == WindowKind::Multicast,
         Some(to) => g.kind == WindowKind::UnicastSend && to.contains(&g.peer),
@@ -90,12 +97,18 @@ fn no_fc_fragments(h: &History, c: &Conditions, life: Incarnation, g: &WindowGau
     in_this_window.map(|m| (m.size as u64).div_ceil(c.frag_size).max(1)).sum()
 }
 
-/// The number and the bytes of the control messages in a send window that was sampled at this position.
-fn control_traffic(h: &History, sampled: usize, life: Incarnation, g: &WindowGauge) -> (u64, u64) {
+/// Returns the count and the total bytes of the control messages in a send window that was sampled
+/// at position `sampled`.
+fn control_traffic(
+    h: &History,
+    sampled: usize,
+    incarnation: Incarnation,
+    g: &WindowGauge,
+) -> (u64, u64) {
     let dest = (g.kind == WindowKind::UnicastSend).then_some(g.peer);
     let mut sum = (0, 0);
-    for f in h.facts[..sampled].iter().rev().filter(|f| f.life == Some(life)) {
-        let numbered = match f.what {
+    for f in h.facts[..sampled].iter().rev().filter(|f| f.incarnation == Some(incarnation)) {
+        let numbered = match f.event {
             EventKind::Trace(Trace::Control { to, bytes }) if to == dest => {
                 sum = (sum.0 + 1, sum.1 + bytes);
                 continue;
@@ -111,34 +124,36 @@ fn control_traffic(h: &History, sampled: usize, life: Incarnation, g: &WindowGau
     sum
 }
 
-/// Whether packet loss, a fault or a slow reader may have delayed acknowledgements by this position.
+/// Returns whether packet loss, a fault or a slow reader may have delayed acknowledgements before
+/// position `sampled`.
 fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool {
     let slow_reader =
-        h.facts[..sampled].iter().any(|f| matches!(f.what, EventKind::Consumes(Some(_))));
+        h.facts[..sampled].iter().any(|f| matches!(f.event, EventKind::Consumes(Some(_))));
     c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.facts[sampled].at)
 }
 
-/// F2: undelivered bytes of one sender: a window of multicasts and one of unicasts, as much again
-/// while the receiver's own calls wait, and a large message each.
-fn too_much(
+/// F2: the unread bytes of one sender are bounded by a multicast window and a unicast window, each
+/// plus one large message. The bound is doubled for the time in which the receiver's own operations
+/// wait.
+fn unread_overflow(
     h: &History,
     c: &Conditions,
     w: &Windows,
-    life: Incarnation,
+    incarnation: Incarnation,
     from: Uuid,
     bytes: u64,
     exempt: Option<Limit>,
 ) -> Option<Violation> {
     let limit = 2 * (2 * w.bytes + 2 * c.largest_message) + h.no_fc_bytes(from);
     tally::violates("F2", bytes <= limit, exempt).then(|| {
-        let (who, from) = (h.name(life), h.name_of(from));
-        Violation::new("F2", format!("{who}: {bytes} unread bytes of {from}, limit {limit}"))
+        let (name, from) = (h.name(incarnation), h.name_of(from));
+        Violation::new("F2", format!("{name}: {bytes} unread bytes from {from}, limit {limit}"))
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     const W: Windows = Windows { messages: 10, bytes: 1_000 };
@@ -163,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_window_beyond_its_capacity_breaks_f1() {
+    fn overfull_send_window_violates_f1() {
         let mut h = together();
         push(&mut h, A, window(WindowKind::Multicast, A, 74, 21_000));
         push(&mut h, A, window(WindowKind::UnicastSend, B, 74, 21_000));
@@ -175,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fc_messages_may_fill_a_send_window_to_twice_its_capacity() {
+    fn no_fc_messages_may_double_a_send_window() {
         let after_no_fc = |fragments: u64, to, messages| {
             let mut h = together();
             send(&mut h, A, to);
@@ -192,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn only_control_traffic_in_the_window_may_exceed_it() {
+    fn only_control_traffic_may_exceed_a_window() {
         let after_a_fault = |fault: bool, messages, bytes| {
             let mut h = together();
             let to = id(B);
@@ -215,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn more_unread_bytes_than_the_windows_hold_break_f2() {
+    fn unread_bytes_beyond_the_windows_violate_f2() {
         let mut h = together();
         push(&mut h, A, EventKind::Unread(vec![(id(B), 6_000)]));
         assert!(found(&h).is_empty());
@@ -224,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_sender_sends_that_excluded_us_is_not_bounded_by_it() {
+    fn excluded_receiver_is_exempt_from_f2() {
         let mut h = together();
         install(&mut h, B, 4, B, &[B, C]);
         push(&mut h, A, EventKind::Unread(vec![(id(B), 9_000)]));

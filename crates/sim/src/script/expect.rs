@@ -1,6 +1,4 @@
-//! What a scenario can insist on.
-//!
-//! All expectations are listed in `language.md`.
+//! The `expect` command. `language.md` lists all expectations.
 
 use super::parse::Words;
 use crate::cluster::Cluster;
@@ -10,10 +8,10 @@ use crate::transcript;
 use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{Duration, Pool, Query, Trace, Uuid};
 
-/// A condition, and how long it may take to come true.
+/// A condition and the time within which it must hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Expectation {
-    what: Condition,
+    condition: Condition,
     within: Duration,
 }
 
@@ -26,7 +24,7 @@ enum Condition {
         count: usize,
         of: String,
     },
-    /// Of anybody, or of these.
+    /// None of these members was suspected. An empty list means no member at all.
     NoSuspicion(Vec<String>),
     SuspicionOf(String),
     Gone(String),
@@ -34,15 +32,15 @@ enum Condition {
     Unblocked(String),
     ViewsAtMost(String, usize),
     BytesAtMost(String, u64),
-    /// Nothing of any account is lost or exists twice. Holds only when nothing is on its way.
+    /// No credit of any account is lost or duplicated. Holds only when nothing is in flight.
     CreditsWhole,
     Quiet,
 }
 
 impl Expectation {
     pub(super) fn parse(words: &mut Words<'_>) -> Result<Self, String> {
-        let first = words.next("what is expected")?;
-        let what = match first {
+        let first = words.next("a condition")?;
+        let condition = match first {
             "view" => {
                 let node = words.next("the node")?.trim_end_matches(':').to_owned();
                 let mut members = Vec::new();
@@ -64,19 +62,19 @@ impl Expectation {
             }
             "quiet" => {
                 let within = words.duration()?;
-                return Ok(Self { what: Condition::Quiet, within });
+                return Ok(Self { condition: Condition::Quiet, within });
             }
             node => Self::of_node(node, words)?,
         };
         let within = if words.next_if("within") { words.duration()? } else { Duration::ZERO };
-        Ok(Self { what, within })
+        Ok(Self { condition, within })
     }
 
     fn of_node(node: &str, words: &mut Words<'_>) -> Result<Condition, String> {
         let node = node.to_owned();
-        Ok(match words.next("what is expected of the node")? {
+        Ok(match words.next("a condition on the node")? {
             "delivered" => {
-                let count = words.number("how many")?;
+                let count = words.number("the count")?;
                 expect_word(words, "of", ())?;
                 Condition::Delivered { at: node, count, of: words.next("the sender")?.to_owned() }
             }
@@ -86,35 +84,35 @@ impl Expectation {
             "has" => {
                 expect_word(words, "at", ())?;
                 expect_word(words, "most", ())?;
-                let n = words.number("how many")?;
+                let n = words.number("the count")?;
                 expect_word(words, "views", Condition::ViewsAtMost(node, n))?
             }
             "holds" => {
                 expect_word(words, "at", ())?;
                 expect_word(words, "most", ())?;
-                let n = words.number("how many")?;
+                let n = words.number("the count")?;
                 expect_word(words, "bytes", Condition::BytesAtMost(node, n))?
             }
-            other => return Err(format!("{other:?} cannot be expected")),
+            other => return Err(format!("unknown condition {other:?}")),
         })
     }
 
-    /// Lets time pass as far as needed, and says what is wrong if it does not come true.
+    /// Advances time until the condition holds. On timeout, the error describes the actual state.
     pub(super) fn check(&self, cluster: &mut Cluster) -> Result<(), String> {
-        if self.what == Condition::Quiet {
+        if self.condition == Condition::Quiet {
             return self.stays_quiet(cluster);
         }
-        if cluster.run_until(self.within, |c| self.what.holds(c)) {
+        if cluster.run_until(self.within, |c| self.condition.holds(c)) {
             return Ok(());
         }
-        Err(self.what.what_is(cluster))
+        Err(self.condition.describe_actual(cluster))
     }
 
     fn stays_quiet(&self, cluster: &mut Cluster) -> Result<(), String> {
         let before = cluster.history().facts.len();
         cluster.run_for(self.within);
         let h = cluster.history();
-        let noise = h.facts[before..].iter().find(|f| match &f.what {
+        let noise = h.facts[before..].iter().find(|f| match &f.event {
             EventKind::Trace(t) => matches!(
                 t,
                 Trace::Multicast { .. }
@@ -128,8 +126,8 @@ impl Expectation {
         match noise {
             None => Ok(()),
             Some(f) => {
-                let who = f.life.map_or("-", |l| h.name(l));
-                Err(format!("{who} {} at {}", transcript::describe(&f.what, h), f.at))
+                let node_name = f.incarnation.map_or("-", |l| h.name(l));
+                Err(format!("{node_name} {} at {}", transcript::describe(&f.event, h), f.at))
             }
         }
     }
@@ -137,7 +135,7 @@ impl Expectation {
 
 fn expect_word<T>(words: &mut Words<'_>, word: &str, then: T) -> Result<T, String> {
     let got = words.next(word)?;
-    if got == word { Ok(then) } else { Err(format!("{word:?} is expected, not {got:?}")) }
+    if got == word { Ok(then) } else { Err(format!("expected {word:?}, found {got:?}")) }
 }
 
 impl Condition {
@@ -149,7 +147,7 @@ impl Condition {
             Condition::NoSuspicion(of) if of.is_empty() => suspects(c).is_empty(),
             Condition::NoSuspicion(of) => !suspects(c).iter().any(|s| of.contains(s)),
             Condition::SuspicionOf(node) => suspects(c).iter().any(|s| s == node),
-            Condition::Gone(node) => c.life(node).is_none(),
+            Condition::Gone(node) => c.incarnation(node).is_none(),
             Condition::Blocked(node) => pending(c, node) > 0,
             Condition::Unblocked(node) => pending(c, node) == 0,
             Condition::ViewsAtMost(node, n) => views(c, node) <= *n,
@@ -159,7 +157,7 @@ impl Condition {
         }
     }
 
-    fn what_is(&self, c: &Cluster) -> String {
+    fn describe_actual(&self, c: &Cluster) -> String {
         match self {
             Condition::View(node, _) => match view_names(c, node) {
                 Some(members) => format!("the view of {node} is {}", members.join(" ")),
@@ -168,7 +166,7 @@ impl Condition {
             Condition::ViewsEqual => {
                 let all: Vec<String> = c
                     .names()
-                    .filter(|n| c.life(n).is_some())
+                    .filter(|n| c.incarnation(n).is_some())
                     .map(|n| match c.view(n) {
                         Some(v) => format!("{n}: {}", transcript::view(&v, c.history())),
                         None => format!("{n}: no view"),
@@ -179,13 +177,17 @@ impl Condition {
             Condition::Delivered { at, of, .. } => {
                 format!("{at} delivered {} of {of}", delivered(c, at, of))
             }
-            Condition::NoSuspicion(_) => format!("suspected were: {}", suspects(c).join(", ")),
+            Condition::NoSuspicion(_) => format!("suspected members: {}", suspects(c).join(", ")),
             Condition::SuspicionOf(node) => format!("{node} was not suspected"),
-            Condition::Gone(node) => format!("{node} still runs"),
-            Condition::Blocked(node) => format!("no send of {node} waits"),
-            Condition::Unblocked(node) => format!("{} sends of {node} wait", pending(c, node)),
-            Condition::ViewsAtMost(node, _) => format!("{node} installed {}", views(c, node)),
-            Condition::BytesAtMost(node, _) => format!("{node} holds {}", held_bytes(c, node)),
+            Condition::Gone(node) => format!("{node} is still running"),
+            Condition::Blocked(node) => format!("no send of {node} is blocked"),
+            Condition::Unblocked(node) => {
+                format!("{} sends of {node} are blocked", pending(c, node))
+            }
+            Condition::ViewsAtMost(node, _) => format!("{node} installed {} views", views(c, node)),
+            Condition::BytesAtMost(node, _) => {
+                format!("{node} holds {} bytes", held_bytes(c, node))
+            }
             Condition::CreditsWhole => broken_accounts(c).join("; "),
             Condition::Quiet => String::new(),
         }
@@ -199,11 +201,13 @@ fn view_names(c: &Cluster, node: &str) -> Option<Vec<String>> {
 
 fn delivered(c: &Cluster, at: &str, of: &str) -> usize {
     let h = c.history();
-    let of_node =
-        |life: Uuid| h.life_of(life).is_some_and(|l| Some(h.lives[l.0].host) == c.host(of));
-    let life = c.life(at);
+    let of_node = |id: Uuid| {
+        h.incarnation_of(id).is_some_and(|l| Some(h.incarnations[l.0].host) == c.host(of))
+    };
+    let incarnation = c.incarnation(at);
     let hit = |f: &&Fact| {
-        f.life == life && matches!(f.what, EventKind::Delivered { from, .. } if of_node(from))
+        f.incarnation == incarnation
+            && matches!(f.event, EventKind::Delivered { from, .. } if of_node(from))
     };
     h.facts.iter().filter(hit).count()
 }
@@ -213,7 +217,7 @@ fn suspects(c: &Cluster) -> Vec<String> {
     let mut names: Vec<String> = h
         .facts
         .iter()
-        .filter_map(|f| match &f.what {
+        .filter_map(|f| match &f.event {
             EventKind::Trace(Trace::Suspected { member, .. }) => Some(h.name_of(*member)),
             _ => None,
         })
@@ -223,10 +227,10 @@ fn suspects(c: &Cluster) -> Vec<String> {
     names
 }
 
-/// Sends of the running incarnation that are not resolved.
+/// Returns the number of unresolved sends of the running incarnation.
 fn pending(c: &Cluster, node: &str) -> usize {
-    let Some(life) = c.life(node) else { return 0 };
-    c.history().facts_of(life).fold(0, |n, (_, f)| match f.what {
+    let Some(incarnation) = c.incarnation(node) else { return 0 };
+    c.history().facts_of(incarnation).fold(0, |n, (_, f)| match f.event {
         EventKind::Sent(_) => n + 1,
         EventKind::Resolved(..) => n - 1,
         _ => n,
@@ -234,22 +238,22 @@ fn pending(c: &Cluster, node: &str) -> usize {
 }
 
 fn views(c: &Cluster, node: &str) -> usize {
-    c.life(node).map_or(0, |life| c.history().views_of(life).len())
+    c.incarnation(node).map_or(0, |incarnation| c.history().views_of(incarnation).len())
 }
 
 fn held_bytes(c: &Cluster, node: &str) -> u64 {
     let Some(node) = c.node(node) else { return 0 };
-    let answers = node.stack().ask_all(|reply| Query::Windows(reply));
-    answers.iter().flatten().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum()
+    let replies = node.stack().ask_all(|reply| Query::Windows(reply));
+    replies.iter().flatten().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum()
 }
 
-/// Accounts between running nodes whose parts do not add up to the maximum.
+/// Describes the credit accounts between running nodes that do not add up to the maximum.
 fn broken_accounts(c: &Cluster) -> Vec<String> {
     let account = |of: &str, pool: Pool, with: Uuid| {
         let list = c.node(of)?.stack().ask(|reply| Query::Credits(pool, reply))?;
         list.into_iter().find(|a| a.peer == with)
     };
-    let id = |name: &str| c.life(name).map(|l| c.history().id(l));
+    let id = |name: &str| c.incarnation(name).map(|l| c.history().id(l));
     let running: Vec<(&str, Uuid)> = c.names().filter_map(|n| Some((n, id(n)?))).collect();
     let mut broken = Vec::new();
     for pool in [Pool::Multicast, Pool::Unicast] {

@@ -1,4 +1,4 @@
-//! Scenarios: text files with commands and the transcript that is expected of them.
+//! Scenario scripts: text files of commands and their expected transcript.
 //!
 //! ```text
 //! start A B C
@@ -13,8 +13,7 @@
 //! expect views equal within 60s
 //! ```
 //!
-//! Whatever a scenario shows, the oracles judge it as well. The language is described in
-//! [`Script::run`].
+//! The oracles also check every scenario. [`Script::run`] describes the language.
 
 mod expect;
 mod parse;
@@ -22,12 +21,12 @@ mod report;
 
 pub(crate) use parse::Words;
 
-use crate::cluster::{Appetite, Cluster, Outgoing, Settings, transport_addresses};
+use crate::cluster::{Cluster, Consumption, Outgoing, Settings, transport_addresses};
 use crate::filter::{Action, Pattern, Rule};
 use crate::network::Link;
 use crate::oracle;
 use crate::oracle::Conditions;
-use parse::{Diet, Line, NodeVerb, RuleLine, SendLine};
+use parse::{ConsumeMode, Line, NodeVerb, RuleLine, SendLine};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::frag::Frag2Config;
 use rgroups_core::types::attributes::{AttrValue, ByteSize};
@@ -36,13 +35,13 @@ use rgroups_core::{Duration, SyncLevel};
 use std::fmt;
 use std::path::Path;
 
-/// A scenario that was read.
+/// A loaded scenario.
 #[derive(Clone, Debug)]
 pub struct Script {
     lines: Vec<Source>,
 }
 
-/// One line as it is in the file, with the transcript below it.
+/// A source line and the expected transcript below it.
 #[derive(Clone, Debug)]
 struct Source {
     number: usize,
@@ -50,12 +49,12 @@ struct Source {
     expected: Vec<String>,
 }
 
-/// Why a scenario failed.
+/// A scenario failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The line of the file, from 1.
+    /// The one-based line number.
     pub line: usize,
-    /// What is wrong.
+    /// A description of the failure.
     pub text: String,
 }
 
@@ -65,20 +64,20 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A scenario after its run.
+/// The result of running a scenario.
 #[derive(Clone, Debug)]
-pub struct Ran {
-    /// What is wrong, in order; empty if all is well.
+pub struct RunResult {
+    /// The failures, in order. Empty if the scenario passed.
     pub failures: Vec<Failure>,
-    /// The file as it would be right: same commands, transcript as it happened.
+    /// The source text with the expected transcripts replaced by the actual ones.
     pub rewritten: String,
-    /// The whole transcript, with times.
+    /// The full transcript, with timestamps.
     pub transcript: Vec<String>,
 }
 
-/// Runs the scenario in a file. With `rewrite`, the transcripts in the file are replaced by what
-/// happened; commands, comments and expectations stay.
-pub fn run_file(path: &Path, rewrite: bool) -> std::io::Result<Ran> {
+/// Runs the scenario in a file. With `rewrite`, replaces the file's expected transcripts with the
+/// actual ones, and keeps its commands, comments and expectations.
+pub fn run_file(path: &Path, rewrite: bool) -> std::io::Result<RunResult> {
     let text = std::fs::read_to_string(path)?;
     let ran = Script::read(&text).run();
     if rewrite && ran.rewritten != text {
@@ -88,7 +87,8 @@ pub fn run_file(path: &Path, rewrite: bool) -> std::io::Result<Ran> {
 }
 
 impl Script {
-    /// Takes a file apart. Mistakes are reported by [`Script::run`].
+    /// Splits a script into commands and expected transcripts. [`Script::run`] reports syntax
+    /// errors.
     #[must_use]
     pub fn read(text: &str) -> Script {
         let mut lines: Vec<Source> = Vec::new();
@@ -105,11 +105,11 @@ impl Script {
         Script { lines }
     }
 
-    /// Runs it.
+    /// Runs the scenario.
     ///
     #[doc = include_str!("language.md")]
     #[must_use]
-    pub fn run(&self) -> Ran {
+    pub fn run(&self) -> RunResult {
         let mut stage = Stage::new();
         let mut failures = Vec::new();
         let mut rewritten = String::new();
@@ -134,23 +134,24 @@ impl Script {
             }
         }
         let end = self.lines.last().map_or(0, |l| l.number);
-        failures.extend(stage.judge().into_iter().map(|text| Failure { line: end, text }));
+        failures
+            .extend(stage.check_invariants().into_iter().map(|text| Failure { line: end, text }));
         let transcript = stage.cluster.as_ref().map(|c| c.transcript().lines().to_vec());
-        Ran { failures, rewritten, transcript: transcript.unwrap_or_default() }
+        RunResult { failures, rewritten, transcript: transcript.unwrap_or_default() }
     }
 }
 
 fn difference(expected: &[String], shown: &[String]) -> String {
     let at = expected.iter().zip(shown).take_while(|(a, b)| a == b).count();
     match (expected.get(at), shown.get(at)) {
-        (Some(a), Some(b)) => format!("expected {a:?}, but {b:?}"),
-        (Some(a), None) => format!("expected {a:?}, but nothing more"),
-        (None, Some(b)) => format!("not expected: {b:?}"),
+        (Some(a), Some(b)) => format!("expected {a:?}, found {b:?}"),
+        (Some(a), None) => format!("expected {a:?}, found no more lines"),
+        (None, Some(b)) => format!("unexpected line {b:?}"),
         (None, None) => "transcripts differ".to_owned(),
     }
 }
 
-/// A scenario in progress: what was set up, and the cluster once there is one.
+/// A running scenario: its settings, and the cluster once it has been created.
 struct Stage {
     stack: String,
     seed: u64,
@@ -159,7 +160,7 @@ struct Stage {
     cluster: Option<Cluster>,
 }
 
-/// Nodes that a TCP stack knows of from the beginning.
+/// Number of initial hosts of a TCP stack.
 const INITIAL_HOSTS: usize = 8;
 
 impl Stage {
@@ -208,7 +209,7 @@ impl Stage {
             "udp-new" => StackPlan::udp_new(),
             "tcp-new" => StackPlan::tcp_new(transport_addresses(INITIAL_HOSTS)),
             "inproc" => StackPlan::in_process(),
-            other => return Err(format!("{other:?} is no stack")),
+            other => return Err(format!("unknown stack {other:?}")),
         };
         for (protocol, attribute, value) in &self.attributes {
             plan.set(protocol, attribute, value).map_err(|e| e.to_string())?;
@@ -225,7 +226,7 @@ impl Stage {
         set.and_then(|(_, _, v)| ByteSize::parse(v)).unwrap_or(Frag2Config::default().frag_size).0
     }
 
-    fn judge(&self) -> Vec<String> {
+    fn check_invariants(&self) -> Vec<String> {
         let Some(c) = &self.cluster else { return Vec::new() };
         let conditions = Conditions {
             max_credits: u64::MAX / 64,
@@ -241,7 +242,7 @@ impl Stage {
             states: false,
             state_padding: 0,
             windows: None,
-            // A script sets the times of the stack as it likes, and says itself what it expects when.
+            // A script may set any timeouts, and states its own time bounds with `expect`.
             bounds: None,
         };
         oracle::check_all(c.history(), &conditions).iter().map(ToString::to_string).collect()
@@ -254,13 +255,13 @@ fn act(c: &mut Cluster, line: Line) -> Result<(), String> {
         Line::Slow(name, by) => c.slow(&name, by),
         Line::Drift(name, ppm) => c.drift(&name, ppm),
         Line::Garbage(name, times) => c.garbage(&name, times),
-        Line::Consume(name, diet) => {
-            let appetite = match diet {
-                Diet::On => Appetite::Everything,
-                Diet::Off => Appetite::Nothing,
-                Diet::Rate(rate) => Appetite::Rate(rate),
+        Line::Consume(name, mode) => {
+            let consumption = match mode {
+                ConsumeMode::On => Consumption::Unlimited,
+                ConsumeMode::Off => Consumption::Stopped,
+                ConsumeMode::Rate(rate) => Consumption::Rate(rate),
             };
-            c.appetite(&name, appetite);
+            c.consumption(&name, consumption);
         }
         Line::Partition(groups) => {
             let names: Vec<Vec<&str>> =
@@ -295,7 +296,7 @@ fn act_on(c: &mut Cluster, verb: NodeVerb, name: &str) {
 fn rule(c: &Cluster, r: RuleLine) -> Result<Rule, String> {
     let host = |name: Option<String>| match name {
         None => Ok(None),
-        Some(n) => c.host(&n).map(Some).ok_or_else(|| format!("there is no node {n:?} yet")),
+        Some(n) => c.host(&n).map(Some).ok_or_else(|| format!("node {n:?} has not been started")),
     };
     let pattern = Pattern {
         from: host(r.from)?,
@@ -324,7 +325,7 @@ fn send(c: &mut Cluster, s: &SendLine) -> Result<(), String> {
     };
     for _ in 0..s.count {
         if c.send(&s.from, &message).is_none() {
-            return Err("sender or receiver does not run".into());
+            return Err("the sender or receiver is not running".into());
         }
     }
     Ok(())
@@ -335,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_taken_apart_into_commands_and_transcripts() {
+    fn script_splits_into_commands_and_transcripts() {
         let script = Script::read("# title\n\nstart A\n    A: view\nrun 1s\n");
         assert_eq!(script.lines.len(), 4);
         assert_eq!(script.lines[2].expected, ["A: view"]);
@@ -343,9 +344,9 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_reported_with_its_line() {
+    fn script_error_reports_its_line() {
         let ran = Script::read("seed 1\ndance A\n").run();
-        assert_eq!(ran.failures[0].to_string(), "line 2: \"dance\" is no command");
+        assert_eq!(ran.failures[0].to_string(), "line 2: unknown command \"dance\"");
     }
 
     #[test]

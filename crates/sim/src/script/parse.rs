@@ -1,7 +1,7 @@
-//! The language of scenarios: one command a line. Indented lines are the transcript that is
-//! expected after the command above them, `#` begins a comment.
+//! Parses the scenario language, which has one command per line.
 //!
-//! All commands are listed in `language.md`.
+//! Indented lines are the transcript expected after the preceding command, and `#` starts a
+//! comment. `language.md` lists all commands.
 
 use super::expect::Expectation;
 use crate::network::Link;
@@ -19,7 +19,7 @@ pub(super) enum Line {
     Slow(String, Duration),
     Drift(String, i32),
     Garbage(String, u32),
-    Consume(String, Diet),
+    Consume(String, ConsumeMode),
     Partition(Vec<Vec<String>>),
     Cut(String, String),
     Heal,
@@ -30,7 +30,7 @@ pub(super) enum Line {
     Expect(Expectation),
 }
 
-/// What is done to nodes.
+/// A command that applies to a list of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeVerb {
     Start,
@@ -43,20 +43,20 @@ pub(super) enum NodeVerb {
     Reset,
 }
 
-/// How an application consumes.
+/// The argument of `consume`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Diet {
+pub(super) enum ConsumeMode {
     On,
     Off,
     Rate(u64),
 }
 
-/// A rule for certain messages.
+/// A `drop` or `delay` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RuleLine {
-    /// `None`: they are dropped.
+    /// The delay, or `None` to drop the messages.
     pub(super) delay: Option<Duration>,
-    /// `None`: all of them.
+    /// The number of messages affected, or `None` for all.
     pub(super) times: Option<u32>,
     pub(super) protocol: Option<String>,
     pub(super) kind: Option<String>,
@@ -65,7 +65,7 @@ pub(super) struct RuleLine {
     pub(super) to: Option<String>,
 }
 
-/// Messages to send.
+/// A `send` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SendLine {
     pub(super) from: String,
@@ -79,7 +79,7 @@ pub(super) struct SendLine {
     pub(super) within: Option<Duration>,
 }
 
-/// The words of a line, taken from the front.
+/// A cursor over the words of a line.
 pub(crate) struct Words<'a> {
     words: std::iter::Peekable<std::str::SplitWhitespace<'a>>,
 }
@@ -89,8 +89,8 @@ impl<'a> Words<'a> {
         Self { words: text.split_whitespace().peekable() }
     }
 
-    pub(crate) fn next(&mut self, what: &str) -> Result<&'a str, String> {
-        self.words.next().ok_or_else(|| format!("{what} is missing"))
+    pub(crate) fn next(&mut self, expected: &str) -> Result<&'a str, String> {
+        self.words.next().ok_or_else(|| format!("expected {expected}"))
     }
 
     pub(crate) fn next_if(&mut self, word: &str) -> bool {
@@ -109,15 +109,15 @@ impl<'a> Words<'a> {
         duration(self.next("a time")?)
     }
 
-    pub(crate) fn number<T: std::str::FromStr>(&mut self, what: &str) -> Result<T, String> {
-        let word = self.next(what)?;
-        word.parse().map_err(|_| format!("{what}: {word:?} is no such number"))
+    pub(crate) fn number<T: std::str::FromStr>(&mut self, expected: &str) -> Result<T, String> {
+        let word = self.next(expected)?;
+        word.parse().map_err(|_| format!("invalid number {word:?} for {expected}"))
     }
 
     pub(crate) fn end(&mut self) -> Result<(), String> {
         match self.words.next() {
             None => Ok(()),
-            Some(w) => Err(format!("{w:?} is too much")),
+            Some(w) => Err(format!("unexpected argument {w:?}")),
         }
     }
 }
@@ -126,7 +126,7 @@ pub(super) fn parse(text: &str) -> Result<Line, String> {
     let mut words = Words::of(text);
     let verb = words.next("a command")?;
     let nodes = |words: &mut Words<'_>, verb| match words.rest() {
-        list if list.is_empty() => Err("which node?".to_owned()),
+        list if list.is_empty() => Err("expected a node name".to_owned()),
         list => Ok(Line::Nodes(verb, list)),
     };
     let line = match verb {
@@ -150,18 +150,18 @@ pub(super) fn parse(text: &str) -> Result<Line, String> {
         "reset" => nodes(&mut words, NodeVerb::Reset)?,
         "slow" => Line::Slow(words.next("the node")?.to_owned(), words.duration()?),
         "drift" => Line::Drift(words.next("the node")?.to_owned(), words.number("the drift")?),
-        "garbage" => Line::Garbage(words.next("the node")?.to_owned(), words.number("how much")?),
+        "garbage" => Line::Garbage(words.next("the node")?.to_owned(), words.number("the count")?),
         "consume" => {
             let name = words.next("the node")?.to_owned();
-            let diet = match words.peek() {
-                Some("on") => Diet::On,
-                Some("off") => Diet::Off,
-                _ => Diet::Rate(words.number("on, off, or bytes a second")?),
+            let mode = match words.peek() {
+                Some("on") => ConsumeMode::On,
+                Some("off") => ConsumeMode::Off,
+                _ => ConsumeMode::Rate(words.number("the rate (on, off or bytes per second)")?),
             };
-            if !matches!(diet, Diet::Rate(_)) {
+            if !matches!(mode, ConsumeMode::Rate(_)) {
                 words.next("on or off")?;
             }
-            Line::Consume(name, diet)
+            Line::Consume(name, mode)
         }
         "cut" => cut(&words.rest())?,
         "heal" => Line::Heal,
@@ -177,25 +177,26 @@ pub(super) fn parse(text: &str) -> Result<Line, String> {
         "send" => Line::Send(send(&mut words)?),
         "run" => Line::Run(words.duration()?),
         "expect" => Line::Expect(Expectation::parse(&mut words)?),
-        other => return Err(format!("{other:?} is no command")),
+        other => return Err(format!("unknown command {other:?}")),
     };
     words.end()?;
     Ok(line)
 }
 
 fn duration(word: &str) -> Result<Duration, String> {
-    <Duration as AttrValue>::parse(word).ok_or_else(|| format!("{word:?} is no time"))
+    <Duration as AttrValue>::parse(word).ok_or_else(|| format!("invalid duration {word:?}"))
 }
 
 fn pairs(words: &[String]) -> Result<Vec<(String, String)>, String> {
     let pair = |w: &String| {
-        let (k, v) = w.split_once('=').ok_or_else(|| format!("{w:?}: name=value is expected"))?;
+        let (k, v) =
+            w.split_once('=').ok_or_else(|| format!("expected name=value, found {w:?}"))?;
         Ok((k.to_owned(), v.to_owned()))
     };
     words.iter().map(pair).collect()
 }
 
-/// A link with these properties changed.
+/// Returns `link` with `changes` applied.
 pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Result<Link, String> {
     for (name, value) in changes {
         match name.as_str() {
@@ -204,12 +205,12 @@ pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Resul
             "loss" => link.loss = share(value)?,
             "dup" => link.duplication = share(value)?,
             "reorder" => link.reordering = share(value)?,
-            "mtu" => link.mtu = value.parse().map_err(|_| format!("{value:?} is no size"))?,
+            "mtu" => link.mtu = value.parse().map_err(|_| format!("invalid size {value:?}"))?,
             "bandwidth" => {
-                let rate = value.parse().map_err(|_| format!("{value:?} is no rate"))?;
+                let rate = value.parse().map_err(|_| format!("invalid rate {value:?}"))?;
                 link.bandwidth = Some(rate);
             }
-            other => return Err(format!("a link has no {other:?}")),
+            other => return Err(format!("unknown link property {other:?}")),
         }
     }
     Ok(link)
@@ -217,7 +218,7 @@ pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Resul
 
 fn share(word: &str) -> Result<f64, String> {
     let percent = word.strip_suffix('%').and_then(|n| n.parse::<f64>().ok());
-    percent.map(|p| p / 100.0).ok_or_else(|| format!("{word:?} is no percentage"))
+    percent.map(|p| p / 100.0).ok_or_else(|| format!("invalid percentage {word:?}"))
 }
 
 fn cut(words: &[String]) -> Result<Line, String> {
@@ -228,7 +229,7 @@ fn cut(words: &[String]) -> Result<Line, String> {
     }
     let groups: Vec<Vec<String>> = words.split(|w| w == "|").map(<[String]>::to_vec).collect();
     if groups.len() < 2 {
-        return Err("cut needs two groups, as in: cut A B | C; or one way, as in: cut A > B".into());
+        return Err("cut requires two groups (cut A B | C) or a direction (cut A > B)".into());
     }
     Ok(Line::Partition(groups))
 }
@@ -237,7 +238,7 @@ fn times(words: &mut Words<'_>) -> Result<Option<u32>, String> {
     if words.next_if("all") {
         return Ok(None);
     }
-    Ok(Some(words.number("how many, or all")?))
+    Ok(Some(words.number("a count or `all`")?))
 }
 
 fn rule(
@@ -255,7 +256,7 @@ fn rule(
             "seqno" => r.seqno = Some(words.number("the seqno")?),
             name if r.protocol.is_none() => r.protocol = Some(name.to_owned()),
             name if r.kind.is_none() => r.kind = Some(name.to_owned()),
-            other => return Err(format!("{other:?} is too much")),
+            other => return Err(format!("unexpected argument {other:?}")),
         }
     }
     Ok(r)
@@ -264,12 +265,9 @@ fn rule(
 fn send(words: &mut Words<'_>) -> Result<SendLine, String> {
     let from = words.next("the sender")?.to_owned();
     let to = if words.next_if("to") { Some(words.next("the receiver")?.to_owned()) } else { None };
-    let first: u64 = words.number("how many bytes, or how many x how many bytes")?;
-    let (count, size) = if words.next_if("x") {
-        (first, words.number("how many bytes")?)
-    } else {
-        (1, first as usize)
-    };
+    let first: u64 = words.number("a size or `COUNT x SIZE`")?;
+    let (count, size) =
+        if words.next_if("x") { (first, words.number("the size")?) } else { (1, first as usize) };
     let mut s = SendLine {
         from,
         to,
@@ -289,7 +287,7 @@ fn send(words: &mut Words<'_>) -> Result<SendLine, String> {
             "noloop" => s.loopback = false,
             "rsvp" => s.rsvp = true,
             "within" => s.within = Some(words.duration()?),
-            other => return Err(format!("{other:?} is no option of send")),
+            other => return Err(format!("unknown send option {other:?}")),
         }
     }
     Ok(s)
@@ -300,19 +298,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_read() {
+    fn script_commands_are_parsed() {
         let start = Line::Nodes(NodeVerb::Start, vec!["A".into(), "B".into()]);
         assert_eq!(parse("start A B"), Ok(start));
         assert_eq!(parse("run 1.5s"), Ok(Line::Run(Duration::from_millis(1_500))));
         let groups = vec![vec!["A".to_owned()], vec!["B".into(), "C".into()]];
         assert_eq!(parse("cut A | B C"), Ok(Line::Partition(groups)));
         assert_eq!(parse("cut A > B"), Ok(Line::Cut("A".into(), "B".into())));
-        assert_eq!(parse("consume A off"), Ok(Line::Consume("A".into(), Diet::Off)));
-        assert_eq!(parse("consume A 9"), Ok(Line::Consume("A".into(), Diet::Rate(9))));
+        assert_eq!(parse("consume A off"), Ok(Line::Consume("A".into(), ConsumeMode::Off)));
+        assert_eq!(parse("consume A 9"), Ok(Line::Consume("A".into(), ConsumeMode::Rate(9))));
     }
 
     #[test]
-    fn a_rule_names_what_it_is_about_in_any_order() {
+    fn rule_conditions_parse_in_any_order() {
         let Ok(Line::Rule(r)) = parse("drop 2 NAKACK2 MSG seqno 5 to B from A") else {
             panic!("not a rule")
         };
@@ -322,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn sends_are_read_with_their_options() {
+    fn send_options_are_parsed() {
         let Ok(Line::Send(s)) = parse("send A to B 3 x 100 oob within 2s") else {
             panic!("not a send")
         };
@@ -331,8 +329,8 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
-        assert_eq!(parse("dance"), Err("\"dance\" is no command".into()));
+    fn invalid_script_commands_are_rejected() {
+        assert_eq!(parse("dance"), Err("unknown command \"dance\"".into()));
         assert!(parse("run fast").is_err());
         assert!(parse("cut A").is_err());
         assert!(parse("heal A").is_err());

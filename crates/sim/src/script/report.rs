@@ -1,5 +1,6 @@
-//! What a scenario shows of a run: the facts that a reader cares about, node by node, without
-//! times, so that a change of no importance changes nothing here.
+//! The transcript of a scenario: its significant facts, grouped by node.
+//!
+//! Timestamps are omitted, so that irrelevant timing changes do not alter it.
 
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History};
@@ -7,33 +8,35 @@ use crate::transcript;
 use rgroups_core::{OpResult, Trace};
 use std::collections::BTreeMap;
 
-/// The significant facts among `facts[from..]`: per node in order of names what happened to it,
-/// then how many messages of whom it got.
+/// Returns the significant facts in `facts[from..]`. For each node, in name order, lists its events
+/// and then its delivery count per sender.
 pub(super) fn report(h: &History, from: usize) -> Vec<String> {
-    let mut lives: Vec<Incarnation> = h.all_lives().collect();
-    lives.sort_by_key(|l| h.name(*l).to_owned());
+    let mut incarnations: Vec<Incarnation> = h.all_incarnations().collect();
+    incarnations.sort_by_key(|l| h.name(*l).to_owned());
     let mut lines = Vec::new();
-    for life in lives {
-        let facts = || h.facts[from..].iter().filter(|f| f.life == Some(life));
-        let name = h.name(life);
+    for incarnation in incarnations {
+        let facts = || h.facts[from..].iter().filter(|f| f.incarnation == Some(incarnation));
+        let name = h.name(incarnation);
         lines.extend(
             facts()
                 .filter(|f| is_significant(f))
-                .map(|f| format!("{name}: {}", transcript::describe(&f.what, h))),
+                .map(|f| format!("{name}: {}", transcript::describe(&f.event, h))),
         );
         let mut delivered: BTreeMap<String, usize> = BTreeMap::new();
         for f in facts() {
-            if let EventKind::Delivered { from, .. } = &f.what {
+            if let EventKind::Delivered { from, .. } = &f.event {
                 *delivered.entry(h.name_of(*from)).or_default() += 1;
             }
         }
-        lines.extend(delivered.iter().map(|(who, n)| format!("{name}: delivers {n} of {who}")));
+        lines.extend(
+            delivered.iter().map(|(sender, n)| format!("{name}: delivers {n} of {sender}")),
+        );
     }
     lines
 }
 
 fn is_significant(f: &Fact) -> bool {
-    match &f.what {
+    match &f.event {
         EventKind::View(_)
         | EventKind::Left { .. }
         | EventKind::ConnectFailed(_)
@@ -43,9 +46,9 @@ fn is_significant(f: &Fact) -> bool {
         | EventKind::Panicked(_)
         | EventKind::Livelock
         | EventKind::OversizedPacket(_)
-        | EventKind::SentAgain(_)
-        | EventKind::CallEnded(..)
-        | EventKind::Used(..)
+        | EventKind::UnreliableRepeated(_)
+        | EventKind::RpcEnded(..)
+        | EventKind::ObjectOpEnded(..)
         | EventKind::LockLost(..)
         | EventKind::StateRequested(_)
         | EventKind::StateFetched(..) => true,
@@ -55,20 +58,20 @@ fn is_significant(f: &Fact) -> bool {
             Trace::Suspected { .. } | Trace::Unsuspected { .. } | Trace::FlushIncomplete { .. }
         ),
         EventKind::Started
-        | EventKind::Calls(_)
+        | EventKind::RpcStarted(_)
         | EventKind::Map(_)
         | EventKind::NotUniform
         | EventKind::Flushes(..)
         | EventKind::Flushed(..)
         | EventKind::Failing(_)
-        | EventKind::Uses(_)
+        | EventKind::ObjectOpStarted(_)
         | EventKind::FetchesState(..)
         | EventKind::StateTaken(_)
-        | EventKind::GivesBack(_)
-        | EventKind::CarriedOut(..)
-        | EventKind::AnswersCall(..)
+        | EventKind::LockReleased(_)
+        | EventKind::RpcExecuted(..)
+        | EventKind::RpcResponded(..)
         | EventKind::Died { .. }
-        | EventKind::LeaveAsked
+        | EventKind::LeaveRequested
         | EventKind::Undelivered(_)
         | EventKind::Frozen(_)
         | EventKind::Slowed(_)
@@ -82,14 +85,14 @@ fn is_significant(f: &Fact) -> bool {
         | EventKind::Windows(_)
         | EventKind::Unread(_)
         | EventKind::Taken(_)
-        | EventKind::Unserved(_)
+        | EventKind::SeqnosNotFound(_)
         | EventKind::Assembling(_)
         | EventKind::Handles { .. }
         | EventKind::RequestsPending(_)
-        | EventKind::ToldOfSuspect(_)
+        | EventKind::SuspectNotified(_)
         | EventKind::StateUnread { .. }
         | EventKind::ConnectedTo(_)
-        | EventKind::Knows(_)
+        | EventKind::KnownPeers(_)
         | EventKind::TokensOutstanding(_)
         | EventKind::Phase(_) => false,
     }

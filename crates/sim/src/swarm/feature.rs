@@ -1,4 +1,4 @@
-//! The features that a run has or lacks.
+//! The optional features of a run.
 
 use super::Task;
 use std::str::FromStr;
@@ -55,7 +55,7 @@ impl Feature {
         Feature::Names,
     ];
 
-    /// Its name on the command line and in saved scenarios.
+    /// Returns the name used on the command line and in saved scenarios.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -86,14 +86,14 @@ impl FromStr for Feature {
 }
 
 impl Task {
-    /// The features that are switched on, without those that they imply.
+    /// Returns the enabled features, without those that they imply.
     #[must_use]
     pub fn features(&self) -> Vec<Feature> {
         let mut task = self.clone();
         Feature::ALL.into_iter().filter(|f| *task.switch(*f)).collect()
     }
 
-    /// The field that switches `feature` on.
+    /// Returns the field that enables `feature`.
     pub(super) fn switch(&mut self, feature: Feature) -> &mut bool {
         match feature {
             Feature::Sends => &mut self.sends,

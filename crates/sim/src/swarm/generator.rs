@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 /// Maps seeds to tasks.
 pub trait Tasks: Sync {
-    /// The task that `seed` runs.
+    /// Returns the task that `seed` runs.
     fn task(&self, seed: u64) -> Task;
 }
 
-/// Seeds take the tasks in turn.
+/// Seeds cycle through the tasks.
 impl<const N: usize> Tasks for [Task; N] {
     fn task(&self, seed: u64) -> Task {
         self[(seed % N as u64) as usize].clone()
@@ -25,7 +25,7 @@ impl<const N: usize> Tasks for [Task; N] {
 /// default of [`Task::new`].
 #[derive(Clone, Debug, Default)]
 pub struct Generator {
-    /// Fault profiles, which seeds take in turn.
+    /// The fault profiles that seeds cycle through.
     pub profiles: Vec<Profile>,
     /// Number of members.
     pub members: Option<usize>,
@@ -50,7 +50,7 @@ const DEFAULT_MEMBERS: usize = 5;
 /// Group sizes to draw from. Small groups are more frequent: cost grows with the square of the size.
 const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];
 
-/// Features that cannot run without another one.
+/// Pairs of a feature and another feature that it requires.
 const REQUIRES: [(Feature, Feature); 4] = [
     (Feature::Maps, Feature::Order),
     (Feature::Maps, Feature::Primary),
@@ -58,7 +58,7 @@ const REQUIRES: [(Feature, Feature); 4] = [
     (Feature::Counters, Feature::Primary),
 ];
 
-/// The share of seeds that have `feature`.
+/// Returns the fraction of seeds that have `feature`.
 fn share(feature: Feature) -> f64 {
     match feature {
         Feature::Flags | Feature::Payloads => 0.5,
@@ -71,10 +71,11 @@ fn share(feature: Feature) -> f64 {
 }
 
 impl Generator {
-    /// Checks that the pinned choices can run together.
+    /// Checks that the pinned choices are compatible.
     ///
     /// # Errors
-    /// The reason why they cannot.
+    ///
+    /// Returns a description of the conflict.
     pub fn validate(&self) -> Result<(), String> {
         let pinned = |f, on| self.features.get(&f) == Some(&on);
         for (feature, needed) in REQUIRES {
@@ -91,7 +92,7 @@ impl Generator {
         if pinned(Feature::Maps, true) && !self.allows(Feature::Maps, Stack::Credits) {
             return Err("--maps requires --minority refuse".into());
         }
-        // What is drawn never conflicts with what is pinned, so one seed stands for all.
+        // Drawn choices never conflict with pinned ones, so checking one seed suffices.
         Configuration::draw(0, &self.task(0)).validate()
     }
 
@@ -99,7 +100,7 @@ impl Generator {
         self.policy.is_some() || self.minority.is_some()
     }
 
-    /// Whether `feature` can be added to what is pinned.
+    /// Returns whether `feature` is compatible with the pinned choices.
     fn allows(&self, feature: Feature, stack: Stack) -> bool {
         let mut needed = REQUIRES.iter().filter(|(f, _)| *f == feature);
         needed.all(|(_, n)| self.features.get(n) != Some(&false))
@@ -110,8 +111,8 @@ impl Generator {
             }
     }
 
-    /// Every choice consumes its random number whether it is pinned or not, so pinning one leaves
-    /// the others of a seed unchanged.
+    /// Draws the task of `seed`. Every choice consumes its random number even if it is pinned, so
+    /// pinning one leaves the others unchanged.
     fn draw(&self, seed: u64) -> Task {
         let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0100);
         let mut task = Task::new(pick(rng, &Profile::ALL), pick(rng, &MEMBERS));
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pair_of_features_is_drawn_on_every_stack_that_allows_it() {
+    fn every_valid_feature_pair_is_drawn() {
         let mut seen = BTreeSet::new();
         let mut sizes = BTreeSet::new();
         for task in (0..2_000).map(|seed| Generator::default().task(seed)) {
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_changes_nothing_else() {
+    fn pinning_leaves_other_choices_unchanged() {
         for seed in 0..100 {
             let free = Generator::default().task(seed);
             assert_eq!(pinning(Feature::Calls, true).task(seed), Task { calls: true, ..free });

@@ -1,6 +1,7 @@
-//! A whole configuration from a seed: which stack, which network, how many messages of which kind,
-//! which faults when. Then the run: load and faults, heal, converge, a final round in which
-//! everybody sends to everybody, rest, leave. The oracles judge all of it.
+//! Swarm testing: each seed determines a stack, a network, a workload and a fault schedule.
+//!
+//! A run applies the load and faults, heals, converges, runs a final round in which all members
+//! send to each other, rests and leaves. The oracles check the whole history.
 
 mod action;
 mod draw;
@@ -29,37 +30,37 @@ use rgroups_core::types::group::Minority;
 use std::fmt;
 use std::str::FromStr;
 
-/// What the network and the nodes go through.
+/// A fault profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
-    /// Nothing: a quiet local network, no faults. Nobody may be suspected.
+    /// A lossless LAN without faults. No member may be suspected.
     Lan,
-    /// 5 % of packets lost, 5 % reordered, 2 % duplicated.
+    /// 5 % packet loss, 5 % reordering and 2 % duplication.
     Lossy,
-    /// Nodes are killed, leave and come back all the time.
+    /// Nodes repeatedly crash, leave and restart.
     Churn,
-    /// The network splits and heals, also in one direction only.
+    /// Partitions and one-way cuts begin and heal.
     Partition,
-    /// Slow and frozen nodes, applications that consume slowly or not at all.
+    /// Nodes are slowed or paused, and applications consume slowly or not at all.
     Slow,
-    /// Everybody starts at the same moment.
+    /// All nodes start simultaneously.
     ColdStart,
-    /// All of the above together.
+    /// A combination of the profiles above.
     Mixed,
-    /// For long times some nodes hear others that do not hear them, while nodes come and go.
+    /// Long one-way cuts, combined with churn.
     OneWay,
-    /// Now and then the network carries nothing at all, for up to ten seconds.
+    /// Total network outages of up to ten seconds.
     Burst,
-    /// Processes are stopped, or their applications read nothing, for shorter and longer than failure
-    /// detection takes.
+    /// Processes pause or applications stop consuming, for periods both shorter and longer than
+    /// failure detection takes.
     Frozen,
-    /// For long times only one node is reached by all others, which do not reach each other.
+    /// For long periods, all nodes reach one hub node but not each other.
     Star,
-    /// The network is split for longer than anything is repeated or remembered, and nodes come and go.
+    /// A partition that outlasts all retransmission and retention periods, combined with churn.
     Apart,
-    /// A quiet network on which random bytes and packets of another cluster arrive. Nobody may be
+    /// A lossless LAN with random bytes and packets from another cluster. No member may be
     /// suspected.
-    Strangers,
+    Foreign,
 }
 
 impl Profile {
@@ -77,14 +78,15 @@ impl Profile {
         Profile::Frozen,
         Profile::Star,
         Profile::Apart,
-        Profile::Strangers,
+        Profile::Foreign,
     ];
 
-    /// The profiles that a list of names stands for, separated by commas. `sends` is one name for
-    /// those that are run for flow control, synchronous sends, stability and tail repair.
+    /// Parses a comma-separated list of profile names. `sends` stands for the profiles that
+    /// exercise flow control, synchronous sends, stability and tail repair.
     ///
     /// # Errors
-    /// If one of the names is none.
+    ///
+    /// Returns an error if a name is unknown.
     pub fn listed(names: &str) -> Result<Vec<Profile>, String> {
         match names {
             "sends" => Ok(vec![
@@ -99,7 +101,7 @@ impl Profile {
         }
     }
 
-    /// Its name, as on the command line.
+    /// Returns the name used on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -115,7 +117,7 @@ impl Profile {
             Profile::Frozen => "frozen",
             Profile::Star => "star",
             Profile::Apart => "apart",
-            Profile::Strangers => "strangers",
+            Profile::Foreign => "strangers",
         }
     }
 }
@@ -131,24 +133,24 @@ impl FromStr for Profile {
     fn from_str(s: &str) -> Result<Self, String> {
         Profile::ALL.into_iter().find(|p| p.name() == s).ok_or_else(|| {
             let names: Vec<&str> = Profile::ALL.iter().map(|p| p.name()).collect();
-            format!("no profile {s:?}; there are {}", names.join(", "))
+            format!("unknown profile {s:?}; expected one of {}", names.join(", "))
         })
     }
 }
 
-/// What a swarm is asked to run.
+/// The profile, stack and features of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// The profile.
+    /// The fault profile.
     pub profile: Profile,
-    /// Nodes that run at once.
+    /// Maximum number of nodes running at once.
     pub members: usize,
-    /// The stack they run.
+    /// The stack that the nodes run.
     pub stack: Stack,
-    /// The transport; `None`: drawn from the seed.
+    /// The transport, or `None` to draw it from the seed.
     pub transport: Option<Transport>,
-    /// Applications wait for many of their messages to be acknowledged, at all levels, and flow
-    /// control is set in unusual ways.
+    /// Many sends are synchronous, at all acknowledgement levels, and flow control has unusual
+    /// settings.
     pub sends: bool,
     /// The stack has PRIMARY.
     pub primary: bool,
@@ -156,23 +158,25 @@ pub struct Task {
     pub policy: PrimaryPolicy,
     /// `PRIMARY.minority`, if the stack has PRIMARY. Maps always use `refuse`.
     pub minority: Minority,
-    /// The members have `GMS.view_synchrony`.
+    /// `GMS.view_synchrony` is enabled.
     pub vsync: bool,
     /// The stack has SEQUENCER.
     pub order: bool,
-    /// `SEQUENCER.uniform`, if the stack has SEQUENCER; `None`: drawn from the seed.
+    /// `SEQUENCER.uniform`, if the stack has SEQUENCER, or `None` to draw it from the seed.
     pub uniform: Option<bool>,
-    /// Applications call methods of each other.
+    /// Applications issue RPCs.
     pub calls: bool,
     /// The stack has COUNTER and PRIMARY, and applications use counters.
     pub counters: bool,
-    /// Nodes begin with the state of another one, and members ask for states.
+    /// Members fetch state on start and on demand.
     pub states: bool,
     /// The stack has LOCK and PRIMARY, and applications use locks.
     pub locks: bool,
-    /// The stack has SEQUENCER and a PRIMARY that refuses, and applications share a map.
+    /// The stack has SEQUENCER and PRIMARY with `minority` set to `refuse`, and applications share
+    /// a map.
     pub maps: bool,
-    /// Applications send bursts of multicasts around every fault, and those pass the layers in rows.
+    /// Applications send bursts of multicasts around every fault, which pass through the stack as
+    /// message runs.
     pub rows: bool,
     /// Messages carry random combinations of all message flags.
     pub flags: bool,
@@ -182,12 +186,12 @@ pub struct Task {
     pub cascades: bool,
     /// TCPPING lists its hosts by name, so discovery goes through a provider.
     pub names: bool,
-    /// A deliberately wrong protocol, by name (feature `mutants`).
+    /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
 
 impl Task {
-    /// This many nodes under this profile.
+    /// Creates a task with the default stack and no optional features.
     #[must_use]
     pub fn new(profile: Profile, members: usize) -> Self {
         Self {
@@ -216,17 +220,17 @@ impl Task {
         }
     }
 
-    /// Whether the stack has PRIMARY.
+    /// Returns whether the stack has PRIMARY.
     fn has_primary(&self) -> bool {
         self.primary || self.counters || self.locks || self.maps
     }
 
-    /// Whether the stack has SEQUENCER.
+    /// Returns whether the stack has SEQUENCER.
     fn is_ordered(&self) -> bool {
         self.order || self.maps
     }
 
-    /// The command that repeats one seed of it.
+    /// Returns the command line that replays `seed` with this task.
     #[must_use]
     pub fn replay_command(&self, seed: u64) -> String {
         let (profile, members) = (self.profile, self.members);
@@ -249,7 +253,7 @@ impl Task {
     }
 }
 
-/// The name of the node with this number: A to Z, then N26 and on.
+/// Returns the name of the node with index `n`: A to Z, then N26 and so on.
 #[must_use]
 pub fn node_name(n: usize) -> String {
     match u8::try_from(n) {

@@ -1,5 +1,7 @@
-//! The stacks that swarms run: those of the presets with small buffers and short waits, so that a run of
-//! a minute sees everything a day of the real thing would.
+//! The stacks that swarms run.
+//!
+//! They are the presets with small buffers and short timeouts, so that a one-minute run reaches
+//! conditions that would take a day in production.
 
 use super::Configuration;
 use crate::cluster::transport_addresses;
@@ -17,19 +19,19 @@ use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, Rng};
 use std::str::FromStr;
 
-/// How nodes reach each other.
+/// The transport of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// Datagrams with IP multicast.
+    /// UDP with IP multicast.
     Udp,
-    /// Connections.
+    /// TCP.
     Tcp,
-    /// A hub in one process.
+    /// The in-process transport.
     InProcess,
 }
 
 impl Transport {
-    /// Its name on the command line and in saved scenarios.
+    /// Returns the name used on the command line and in saved scenarios.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -49,7 +51,7 @@ impl FromStr for Transport {
     }
 }
 
-/// Which of the ready stacks.
+/// The preset stack of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stack {
     /// NAKACK2, UNICAST3, STABLE, MFC and UFC.
@@ -60,7 +62,7 @@ pub enum Stack {
 }
 
 impl Stack {
-    /// Its name, as on the command line.
+    /// Returns the name used on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -75,43 +77,43 @@ impl FromStr for Stack {
     fn from_str(s: &str) -> Result<Self, String> {
         let all = [Stack::Credits, Stack::Windows];
         let found = all.into_iter().find(|k| k.name() == s);
-        found.ok_or_else(|| format!("no stack {s:?}; there are default and new"))
+        found.ok_or_else(|| format!("unknown stack {s:?}; expected default or new"))
     }
 }
 
-/// Sizes and times that a configuration draws.
+/// The stack parameters that a configuration draws.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tuning {
     /// Transport.
     pub transport: Transport,
     /// `max_credits` of MFC and UFC.
     pub max_credits: u64,
-    /// `min_threshold` of MFC and UFC, in percent; `None`: the stack's own.
+    /// `min_threshold` of MFC and UFC in percent, or `None` for the default.
     pub min_threshold: Option<u64>,
     /// `STABLE.max_bytes`.
     pub stable_max_bytes: u64,
     /// `FRAG2.frag_size`.
     pub frag_size: u64,
-    /// The windows, in the stack that has them.
+    /// The window capacities, if the stack has NAKACK4 and UNICAST4.
     pub windows: Option<Windows>,
     /// The transport's `max_size`.
     pub max_size: u64,
-    /// `STATE.window`, where STATE stands in the place of STATE_TRANSFER.
+    /// `STATE.window`. If set, STATE replaces STATE_TRANSFER.
     pub state_window: Option<u64>,
-    /// `SEQUENCER.uniform`, where there is total order.
+    /// `SEQUENCER.uniform`, if the stack has SEQUENCER.
     pub uniform: bool,
 }
 
 /// The transports' default `max_size`.
 const MAX_SIZE: u64 = 64_000;
 
-/// MERGE3's longest interval in swarms.
+/// MERGE3's maximum interval in swarms.
 pub(super) const MERGE_INTERVAL: Duration = Duration::from_secs(6);
 /// FD_ALL3's timeout in swarms.
 pub(super) const FAILURE_TIMEOUT: Duration = Duration::from_secs(8);
 /// FD_ALL3's interval in swarms.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
-/// How long VERIFY_SUSPECT2 waits for an answer.
+/// How long VERIFY_SUSPECT2 waits for a reply.
 pub(super) const VERIFICATION: Duration = Duration::from_secs(1);
 /// STABLE's average interval in swarms.
 pub(super) const STABLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -133,7 +135,7 @@ impl Default for Tuning {
 }
 
 impl Tuning {
-    /// Draws one.
+    /// Draws parameters for `stack`.
     #[must_use]
     pub fn draw(rng: &mut Rng, stack: Stack) -> Self {
         let transport = match rng.below(10) {
@@ -154,8 +156,8 @@ impl Tuning {
         Self { transport, max_credits, stable_max_bytes, frag_size, windows, ..Self::default() }
     }
 
-    /// The same with any credit, any part of it left when more is granted, and rounds of stability
-    /// that have nothing to do with either.
+    /// Redraws `max_credits`, `min_threshold` and `STABLE.max_bytes` from wide ranges, so that they
+    /// are no longer aligned with each other.
     #[must_use]
     pub fn unusual(self, rng: &mut Rng) -> Self {
         let max_credits = rng.between(4_000, 300_000);
@@ -165,15 +167,15 @@ impl Tuning {
         Self { max_credits, stable_max_bytes, frag_size, min_threshold, ..self }
     }
 
-    /// The same with messages cut as finely as it goes, and packets that hold little more than one
-    /// part (`true`), or with few cuts and large packets.
+    /// Returns these parameters with small fragments and packets that hold little more than one
+    /// fragment (`finely`), or with large fragments and packets.
     #[must_use]
     pub fn packed(&self, finely: bool) -> Self {
         let (frag_size, max_size) = if finely { (1_000, 1_500) } else { (60_000, MAX_SIZE) };
         Self { frag_size, max_size, ..self.clone() }
     }
 
-    /// The stack with these values.
+    /// Returns the stack plan with these parameters.
     #[must_use]
     pub fn plan(&self, nodes: usize) -> StackPlan {
         let mut base = match &self.windows {
@@ -233,7 +235,7 @@ impl Tuning {
 }
 
 impl Configuration {
-    /// The stack that every member runs.
+    /// Returns the stack that every member runs.
     #[must_use]
     pub fn plan(&self) -> StackPlan {
         let task = &self.task;
@@ -267,10 +269,11 @@ impl Configuration {
         plan
     }
 
-    /// Checks the stack as a channel would.
+    /// Validates the stack as a channel would.
     ///
     /// # Errors
-    /// The reasons why it cannot be built.
+    ///
+    /// Returns the reasons why the stack cannot be built.
     pub fn validate(&self) -> Result<(), String> {
         let problems = self.plan().validate();
         let errors: Vec<String> =

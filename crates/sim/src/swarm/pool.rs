@@ -1,5 +1,4 @@
-//! Many seeds on several threads. Each seed's simulation is single-threaded and knows nothing of
-//! the others.
+//! Runs seeds on a thread pool. Each simulation is single-threaded and independent of the others.
 
 use super::{Outcome, Stats, Tasks, run_seed};
 use crate::coverage::Coverage;
@@ -8,23 +7,25 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// What a range of seeds came to.
+/// The combined result of a range of seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Seeds run.
+    /// Number of seeds run.
     pub seeds: u64,
-    /// The failing ones, in order.
+    /// The outcomes of the failing seeds, sorted by seed.
     pub failures: Vec<Outcome>,
-    /// All their doings together.
+    /// The sum of the statistics of all seeds.
     pub total: Stats,
-    /// What they went through.
+    /// The combined coverage of all seeds.
     pub coverage: Coverage,
     /// The cases that the oracles checked and exempted.
     pub tally: Tally,
 }
 
-/// Runs `seeds` on `threads` threads. `progress` is told of every outcome, in no particular order,
-/// from whatever thread it came; if it answers `false`, no further seed is begun.
+/// Runs `seeds` on `threads` threads.
+///
+/// The worker threads call `progress` with every outcome, in no particular order. If it returns
+/// `false`, no further seed is started.
 #[must_use]
 pub fn run(
     seeds: Range<u64>,

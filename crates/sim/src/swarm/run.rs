@@ -1,9 +1,9 @@
-//! Executing a configuration, phase by phase.
+//! Executes a configuration, phase by phase.
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
 use super::{Profile, Task};
-use crate::cluster::{Cluster, Errand, Outcall, Outgoing, Settings};
+use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
 use crate::history::{EventKind, MessageId, Phase};
 use crate::network::Link;
@@ -18,24 +18,24 @@ use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
 
-/// What a seed came to.
+/// The result of one seed.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// What was broken; empty if all is well.
+    /// The violations. Empty if the seed passed.
     pub violations: Vec<Violation>,
     /// The hash of the transcript.
     pub transcript_hash: u64,
-    /// How much happened.
+    /// The statistics of the run.
     pub stats: Stats,
-    /// What it went through.
+    /// The coverage of the run.
     pub coverage: Coverage,
     /// The cases that the oracles checked and exempted.
     pub tally: Tally,
 }
 
-/// How much happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Messages sent by applications.
@@ -56,19 +56,19 @@ pub fn run_seed(seed: u64, task: &Task) -> Outcome {
     run_and_compare(seed, task, false).0
 }
 
-/// Runs one seed and returns its transcript too.
+/// Runs one seed and also returns its transcript.
 #[must_use]
 pub fn replay(seed: u64, task: &Task) -> (Outcome, Vec<String>) {
     run_and_compare(seed, task, true)
 }
 
-/// Some seeds are run again, to be compared with themselves (O1), and those of a quiet network also
-/// with messages packed differently (C17).
+/// Runs a seed. Some seeds run twice to check determinism (O1). With the `lan` profile, those also
+/// run with different fragment and packet sizes (C17).
 fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<String>) {
-    const AGAIN: u64 = 20;
+    const RERUN_EVERY: u64 = 20;
     let c = Configuration::draw(seed, task);
     let (mut outcome, lines) = run_configuration(&c, keep_lines);
-    if seed.is_multiple_of(AGAIN) && outcome.violations.is_empty() {
+    if seed.is_multiple_of(RERUN_EVERY) && outcome.violations.is_empty() {
         let again = run_configuration(&c, false).0.transcript_hash;
         let ((), tally) = tally::collect(|| {
             outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
@@ -81,7 +81,7 @@ fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<St
     (outcome, lines)
 }
 
-/// C17: the configuration with large packets and whole messages, and with small ones and many parts.
+/// Checks C17: deliveries are the same with large packets and fragments as with small ones.
 #[must_use]
 pub fn packing_changes_nothing(c: &Configuration) -> Vec<Violation> {
     let packed = |finely| {
@@ -91,7 +91,7 @@ pub fn packing_changes_nothing(c: &Configuration) -> Vec<Violation> {
     twins::same_deliveries(packed(true).history(), packed(false).history())
 }
 
-/// Runs a configuration. The transcript's lines are kept only if asked for.
+/// Runs a configuration. The returned transcript is empty unless `keep_lines` is set.
 #[must_use]
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
     if let Err(why) = c.validate() {
@@ -120,12 +120,13 @@ fn execute(c: &Configuration, keep_lines: bool) -> Cluster {
     if run.converge() {
         run.final_round(c);
         run.rest();
-        run.everybody_leaves();
+        run.leave_all();
     }
     run.cluster
 }
 
-/// The size of the multicasts of the final round, which exhaust each sender's credit twice.
+/// Returns the size in bytes of the final round's multicasts, which exhaust each sender's credit
+/// twice.
 fn final_size(c: &Configuration) -> usize {
     usize::try_from(c.tuning.max_credits / 5).unwrap_or(10_000)
 }
@@ -137,7 +138,7 @@ fn conditions(c: &Configuration) -> Conditions {
         largest_message: c.largest.max(final_size(c)) as u64 + 200,
         frag_size: c.tuning.frag_size,
         members: c.task.members as u64,
-        calm: matches!(c.task.profile, Profile::Lan | Profile::Strangers),
+        calm: matches!(c.task.profile, Profile::Lan | Profile::Foreign),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
         flow_control: c.tuning.windows.is_none(),
@@ -152,7 +153,7 @@ fn conditions(c: &Configuration) -> Conditions {
 /// The default of `GMS.view_synchrony_timeout`.
 const VIEW_SYNCHRONY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The times of the stacks that swarms run, a little longer for clocks that run slowly.
+/// Returns the time bounds of the swarm stacks, with a margin for slow clocks.
 fn bounds(c: &Configuration) -> Bounds {
     let held_back = if c.link.reordering > 0.0 { 11 } else { 1 };
     let turns = Duration::from_millis(1);
@@ -177,7 +178,7 @@ fn bounds(c: &Configuration) -> Bounds {
 fn stats(cluster: &Cluster) -> Stats {
     let facts = &cluster.history().facts;
     let count =
-        |wanted: fn(&EventKind) -> bool| facts.iter().filter(|f| wanted(&f.what)).count() as u64;
+        |wanted: fn(&EventKind) -> bool| facts.iter().filter(|f| wanted(&f.event)).count() as u64;
     Stats {
         messages: cluster.history().messages.len() as u64,
         deliveries: count(|w| matches!(w, EventKind::Delivered { .. })),
@@ -187,8 +188,8 @@ fn stats(cluster: &Cluster) -> Stats {
     }
 }
 
-/// UNICAST3.max_retransmit_time: what was sent to somebody who never was a member is given up then.
-const GIVE_UP: Duration = Duration::from_secs(60);
+/// `UNICAST3.max_retransmit_time`, after which unicasts to a non-member are abandoned.
+const MAX_RETRANSMIT_TIME: Duration = Duration::from_secs(60);
 
 struct Run {
     cluster: Cluster,
@@ -238,13 +239,13 @@ impl Run {
             Action::Freeze(name) => c.freeze(name),
             Action::Resume(name) => c.resume(name),
             Action::Slow(name, by) => c.slow(name, *by),
-            Action::Appetite(name, appetite) => c.appetite(name, *appetite),
+            Action::Consumption(name, consumption) => c.consumption(name, *consumption),
             Action::Cut(from, to) => c.cut(from, to),
             Action::Heal => c.heal(),
             Action::Reset(name) => c.reset_connections(name),
-            Action::ForeignTrafficLog(name, times) => {
+            Action::ForeignTraffic(name, times) => {
                 c.garbage(name, *times);
-                c.foreigner(name);
+                c.foreign_discovery(name);
             }
             Action::Partition(groups) => {
                 let names: Vec<Vec<&str>> =
@@ -262,7 +263,7 @@ impl Run {
                 let _ = c.change(name, change, *within);
             }
             Action::Send(from, message) => {
-                // Whoever does not run at the moment sends nothing.
+                // A node that is not running sends nothing.
                 let _ = c.send(from, message);
             }
             Action::Fetch(name, from, within) => c.fetch_state(name, from.as_deref(), *within),
@@ -270,27 +271,27 @@ impl Run {
             Action::Fail(name, failing) => c.failing(name, *failing),
             Action::Provide(name, how) => c.provide_state(name, *how),
             Action::Call(from, call) => {
-                let _ = c.place(from, call);
+                let _ = c.start_rpc(from, call);
             }
         }
     }
 
-    /// Ends all faults; the group must come together within the bound of B1.
+    /// Ends all faults. Returns whether the group converges within the bound of B1.
     fn converge(&mut self) -> bool {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);
-        // Three merge intervals, the merge itself, and one round of failure detection before it.
+        // One round of failure detection, three merge intervals and the merge itself.
         let bound = MERGE_INTERVAL * 3 + FAILURE_TIMEOUT + Duration::from_secs(2 + 5 + 4);
         self.cluster.run_until(bound, is_one_group);
-        // What is still in the air (late suspicions of the time before) gets another round.
+        // Allow another round for late suspicions that date from before the heal.
         self.cluster.run_for(FAILURE_TIMEOUT + Duration::from_secs(4));
-        // A state request holds views back until it ends, at the latest by its deadline.
+        // A state request holds back views until it completes or times out.
         self.cluster.run_until(bound, |c| is_one_group(c) && !c.fetches_are_pending());
         self.cluster.note(EventKind::Phase(Phase::Converged));
         is_one_group(&self.cluster)
     }
 
-    /// Everybody sends twice its credit to all, and something to everybody.
+    /// Makes every member multicast twice its credit and send unicasts to every member.
     fn final_round(&mut self, c: &Configuration) {
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
@@ -298,7 +299,7 @@ impl Run {
             self.final_calls(&names);
         }
         if let Some(last) = names.last().filter(|_| c.task.states && !c.task.maps) {
-            // Nothing disturbs it, so it is given one, while everybody sends.
+            // No faults remain, so the transfer must succeed despite the concurrent sends.
             self.cluster.fetch_state(last, None, Duration::from_secs(30));
         }
         let first = self.cluster.history().messages.len();
@@ -315,7 +316,7 @@ impl Run {
             self.final_reads(&names);
         }
         if c.task.locks {
-            self.final_turns(&names);
+            self.final_acquisitions(&names);
         }
         if c.task.maps {
             self.final_changes(&names);
@@ -326,33 +327,36 @@ impl Run {
         let mut open: BTreeSet<MessageId> = ids.into_iter().collect();
         self.cluster.run_until(Duration::from_secs(60), |c| {
             for f in &c.history().facts[seen..] {
-                if let EventKind::Resolved(m, _) = &f.what {
+                if let EventKind::Resolved(m, _) = &f.event {
                     open.remove(m);
                 }
             }
             seen = c.history().facts.len();
-            open.is_empty() && !c.answers_are_pending()
+            open.is_empty() && !c.operations_are_pending()
         });
         self.cluster.run_for(Duration::from_secs(5));
         self.cluster.note(EventKind::Phase(Phase::AtRest));
         self.cluster.sample();
         self.cluster.sample_rest();
-        names.iter().for_each(|name| self.cluster.sample_copy(name));
+        names.iter().for_each(|name| self.cluster.sample_replica(name));
     }
 
-    /// Everybody calls all, and those all again: nothing disturbs it, so all of it is answered.
+    /// Makes every member issue a plain and a nested RPC to all members. No faults remain, so all
+    /// must succeed.
     fn final_calls(&mut self, names: &[String]) {
-        for errand in [Errand::Answer, Errand::Nest(max_nesting(names.len()).min(2))] {
+        for behaviour in
+            [RpcBehaviour::Respond, RpcBehaviour::Nest(max_nesting(names.len()).min(2))]
+        {
             let (wait, within) = (Wait::All, Duration::from_secs(60));
-            let call = Outcall { to: None, wait, within, size: 0, errand };
+            let call = OutgoingRpc { to: None, wait, within, size: 0, behaviour };
             for from in names {
-                let _ = self.cluster.place(from, &call);
+                let _ = self.cluster.start_rpc(from, &call);
             }
         }
     }
 
-    /// Everybody has every lock once more.
-    fn final_turns(&mut self, names: &[String]) {
+    /// Makes every member acquire every lock once more.
+    fn final_acquisitions(&mut self, names: &[String]) {
         for name in names {
             for lock in LOCKS {
                 self.cluster.lock(name, lock, Duration::from_secs(30), Duration::from_millis(50));
@@ -360,7 +364,7 @@ impl Run {
         }
     }
 
-    /// Every key is asked what it has, by the members in turn.
+    /// Reads every key with a put-if-absent, cycling through the members.
     fn final_changes(&mut self, names: &[String]) {
         for (key, name) in (0..KEYS).zip(names.iter().cycle()) {
             let change = Change::PutIfAbsent { key: Value::Int(key), value: Value::Int(-1) };
@@ -368,7 +372,7 @@ impl Run {
         }
     }
 
-    /// Everybody reads every counter.
+    /// Makes every member read every counter.
     fn final_reads(&mut self, names: &[String]) {
         for name in names {
             for counter in COUNTERS {
@@ -377,35 +381,36 @@ impl Run {
         }
     }
 
-    /// Stability has time to do its work; then nothing may be left, and nothing may be said.
+    /// Waits for stability to purge all messages, then runs the period in which the network must be
+    /// quiet.
     fn rest(&mut self) {
-        self.cluster.run_for((STABLE_INTERVAL * 4).max(GIVE_UP));
+        self.cluster.run_for((STABLE_INTERVAL * 4).max(MAX_RETRANSMIT_TIME));
         self.cluster.note(EventKind::Phase(Phase::Quiet));
         self.cluster.run_for(Duration::from_secs(10));
         self.cluster.sample();
         self.cluster.note(EventKind::Phase(Phase::End));
     }
 
-    fn everybody_leaves(&mut self) {
+    fn leave_all(&mut self) {
         for name in self.running() {
             self.cluster.leave(&name);
         }
         self.cluster
-            .run_until(Duration::from_secs(30), |c| !c.names().any(|n| c.life(n).is_some()));
+            .run_until(Duration::from_secs(30), |c| !c.names().any(|n| c.incarnation(n).is_some()));
         self.cluster.note(EventKind::Phase(Phase::Closed));
     }
 
     fn running(&self) -> Vec<String> {
-        let running = self.cluster.names().filter(|n| self.cluster.life(n).is_some());
+        let running = self.cluster.names().filter(|n| self.cluster.incarnation(n).is_some());
         running.map(str::to_owned).collect()
     }
 }
 
-/// Whether all running nodes are in one view of exactly themselves.
+/// Returns whether all running nodes share one view of exactly themselves.
 pub(crate) fn is_one_group(c: &Cluster) -> bool {
-    let running: Vec<&str> = c.names().filter(|n| c.life(n).is_some()).collect();
+    let running: Vec<&str> = c.names().filter(|n| c.incarnation(n).is_some()).collect();
     let expected: BTreeSet<Uuid> =
-        running.iter().filter_map(|n| c.life(n)).map(|l| c.history().id(l)).collect();
+        running.iter().filter_map(|n| c.incarnation(n)).map(|l| c.history().id(l)).collect();
     let mut views = running.iter().map(|n| c.view(n));
     let Some(first) = views.next() else { return true };
     let Some(first) = first else { return false };

@@ -1,7 +1,8 @@
-//! A drawn configuration as text, so that a failure can be replayed after the generator has changed.
+//! The text form of a configuration, so that a failure can be replayed after the generator has
+//! changed.
 //!
-//! One setting per line, then one event per line behind its time. `#` begins a comment. Settings
-//! that are left out have their defaults.
+//! The format has one setting per line, then one event per line, prefixed by its time. `#` starts a
+//! comment. Omitted settings have their defaults.
 
 use super::action::{Seconds, seconds};
 use super::plan::Tuning;
@@ -13,7 +14,7 @@ use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
 use std::str::FromStr;
 
-/// The most members that a scenario may have.
+/// Maximum number of members in a scenario.
 const MAX_MEMBERS: usize = 100;
 
 impl fmt::Display for Configuration {
@@ -68,7 +69,8 @@ impl fmt::Display for Configuration {
 impl FromStr for Configuration {
     type Err = String;
 
-    /// The error names the line, or says why the stack is invalid.
+    /// Parses a saved scenario. The error names the offending line, or explains why the stack is
+    /// invalid.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut c = Configuration {
             seed: 0,
@@ -152,7 +154,8 @@ impl Configuration {
 /// Parses the value of a protocol attribute, such as a primary policy.
 ///
 /// # Errors
-/// Lists the accepted values.
+///
+/// Returns a message that lists the accepted values.
 pub fn attribute<T: AttrValue>(text: &str) -> Result<T, String> {
     T::parse(text).ok_or_else(|| format!("expected {}, found {text:?}", T::KIND))
 }
@@ -163,7 +166,7 @@ mod tests {
     use crate::swarm::{Generator, Tasks};
 
     #[test]
-    fn a_saved_configuration_is_read_back_unchanged() {
+    fn saved_configuration_round_trips() {
         for seed in 0..60 {
             let drawn = Configuration::draw(seed, &Generator::default().task(seed));
             let read: Configuration = drawn.to_string().parse().unwrap();

@@ -1,7 +1,8 @@
-//! A failing seed made small: which of the events that it drew are needed for the failure. Events are
-//! left out, first all of a node, then in ever smaller parts, as long as the same invariant breaks;
-//! what is left is a short script that fails as the seed does, and is replayed by the numbers of its
-//! lines.
+//! Shrinks a failing seed to the events that the failure needs.
+//!
+//! Events are removed as long as the same invariant is still violated: first all events of a node,
+//! then ever smaller ranges. The result is a short script that fails like the seed, and is replayed
+//! by listing the indices of its events.
 
 use super::action::Seconds;
 use super::draw::{Action, Configuration};
@@ -13,48 +14,48 @@ use rgroups_core::Duration;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-/// Which part of a drawn configuration is run.
+/// The part of a drawn configuration to run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// Only these of its events, by their places in the schedule; `None`: all.
+    /// The schedule indices of the events to run, or `None` for all.
     pub only: Option<Vec<usize>>,
-    /// Links lose, duplicate and reorder nothing, and clocks are right.
+    /// Disables loss, duplication, reordering and clock drift.
     pub quiet: bool,
 }
 
 impl Selection {
-    /// It as options of `sim replay`.
+    /// Returns the selection as options of `sim replay`.
     #[must_use]
     pub fn options(&self) -> String {
         let only = self.only.iter().map(|only| {
-            let places: Vec<String> = only.iter().map(usize::to_string).collect();
-            format!(" --only {}", places.join(","))
+            let indices: Vec<String> = only.iter().map(usize::to_string).collect();
+            format!(" --only {}", indices.join(","))
         });
         let quiet = if self.quiet { " --quiet" } else { "" };
         only.collect::<String>() + quiet
     }
 }
 
-/// A failing seed, made small.
+/// The result of shrinking a failing seed.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// What is needed.
+    /// The selection that still fails.
     pub selection: Selection,
-    /// How many events the seed drew.
+    /// Number of events that the seed drew.
     pub drawn: usize,
-    /// What is needed as lines of a script.
+    /// The remaining events, as script lines.
     pub script: Vec<String>,
-    /// What breaks.
+    /// The violations of the selection.
     pub violations: Vec<Violation>,
-    /// Runs that it took.
+    /// Number of runs performed.
     pub runs: u64,
-    /// Leaving out any single event makes the failure go away; otherwise the time was over before
-    /// that was tried.
+    /// Whether removing any single event makes the failure disappear. `false` if the time limit
+    /// expired before that was established.
     pub minimal: bool,
 }
 
 impl Configuration {
-    /// The selected part of it.
+    /// Returns the selected part of the configuration.
     #[must_use]
     pub fn selected(&self, s: &Selection) -> Configuration {
         let mut c = self.clone();
@@ -68,7 +69,7 @@ impl Configuration {
         c
     }
 
-    /// Its events as lines of a script, with the moment of each.
+    /// Returns the events as script lines, each prefixed by its time.
     #[must_use]
     pub fn script(&self) -> Vec<String> {
         let line = |(at, action): &(Duration, Action)| format!("{} {action}", Seconds(*at));
@@ -76,13 +77,15 @@ impl Configuration {
     }
 }
 
-/// Makes a seed small that breaks an invariant, in about `within`. `None` if it breaks none. `told` is
-/// told how many events are left, each time there are fewer.
+/// Shrinks a failing seed, taking about `within` of wall-clock time at most. Returns `None` if the
+/// seed violates no invariant.
+///
+/// Calls `progress` with the number of remaining events after each reduction.
 pub fn shrink(
     seed: u64,
     task: &Task,
     within: std::time::Duration,
-    told: &mut dyn FnMut(usize),
+    progress: &mut dyn FnMut(usize),
 ) -> Option<Shrunk> {
     let drawn = Configuration::draw(seed, task);
     let violations = run_configuration(&drawn, false).0.violations;
@@ -95,7 +98,7 @@ pub fn shrink(
         invariant,
         until: Instant::now() + within,
         runs: 1,
-        told,
+        progress,
     };
     let quiet = Selection { quiet: true, ..shrinking.best.clone() };
     shrinking.attempt(quiet);
@@ -105,7 +108,7 @@ pub fn shrink(
     shrinking.without(|a| matches!(a, Action::Send(..)));
     shrinking.without(|a| matches!(a, Action::Call(..)));
     shrinking.without(|a| matches!(a, Action::Fetch(..) | Action::Provide(..)));
-    let minimal = shrinking.leave_parts_out();
+    let minimal = shrinking.remove_ranges();
     let Shrinking { best, violations, runs, .. } = shrinking;
     let script = drawn.selected(&best).script();
     let drawn = drawn.schedule.len();
@@ -119,7 +122,7 @@ struct Shrinking<'a> {
     violations: Vec<Violation>,
     until: Instant,
     runs: u64,
-    told: &'a mut dyn FnMut(usize),
+    progress: &'a mut dyn FnMut(usize),
 }
 
 impl Shrinking<'_> {
@@ -127,13 +130,13 @@ impl Shrinking<'_> {
         self.best.only.as_deref().unwrap_or_default()
     }
 
-    fn time_is_over(&self) -> bool {
+    fn timed_out(&self) -> bool {
         Instant::now() >= self.until
     }
 
-    /// Whether the invariant breaks with this selection too; then it is the best one.
+    /// Runs `selection`. If it violates the same invariant, adopts it and returns `true`.
     fn attempt(&mut self, selection: Selection) -> bool {
-        if self.time_is_over() {
+        if self.timed_out() {
             return false;
         }
         self.runs += 1;
@@ -143,7 +146,7 @@ impl Shrinking<'_> {
             self.best = selection;
             self.violations = found;
             let left = self.kept().len();
-            (self.told)(left);
+            (self.progress)(left);
         }
         fails
     }
@@ -153,7 +156,7 @@ impl Shrinking<'_> {
         self.attempt(Selection { only: Some(only), quiet })
     }
 
-    /// Tries to leave out all events of a kind.
+    /// Tries to remove all events of one kind.
     fn without(&mut self, kind: impl Fn(&Action) -> bool) {
         let schedule = &self.drawn.schedule;
         let rest: Vec<usize> =
@@ -163,8 +166,8 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Leaves out halves, quarters and so on. Whether it came to an end.
-    fn leave_parts_out(&mut self) -> bool {
+    /// Tries to remove halves, quarters and so on. Returns `false` if the time limit expires first.
+    fn remove_ranges(&mut self) -> bool {
         let mut size = self.kept().len().div_ceil(2);
         loop {
             let mut shrunk = false;
@@ -173,12 +176,12 @@ impl Shrinking<'_> {
                 let part: BTreeSet<usize> =
                     self.kept().iter().copied().skip(from).take(size).collect();
                 let rest = self.kept().iter().copied().filter(|i| !part.contains(i)).collect();
-                // What followed the part has moved to its place.
+                // After a removal, the next range starts at the same index.
                 match self.only(rest) {
                     true => shrunk = true,
                     false => from += size,
                 }
-                if self.time_is_over() {
+                if self.timed_out() {
                     return false;
                 }
             }
@@ -197,14 +200,14 @@ mod tests {
     use crate::swarm::Profile;
 
     #[test]
-    fn a_sound_seed_cannot_be_made_small() {
+    fn passing_seed_is_not_shrunk() {
         let task = Task::new(Profile::Lan, 3);
         let within = std::time::Duration::from_secs(1);
         assert!(shrink(1, &task, within, &mut |_| {}).is_none());
     }
 
     #[test]
-    fn a_selection_has_the_chosen_events_and_no_others() {
+    fn selection_keeps_only_the_chosen_events() {
         let c = Configuration::draw(5, &Task::new(Profile::Lossy, 3));
         let s = Selection { only: Some(vec![0, 3]), quiet: true };
         let part = c.selected(&s);
@@ -215,7 +218,7 @@ mod tests {
 
     #[cfg(feature = "mutants")]
     #[test]
-    fn a_failing_seed_becomes_a_short_script_that_fails_alike() {
+    fn failing_seed_shrinks_to_a_short_failing_script() {
         let mutant = Some("merge-digest-too-high".into());
         let task = Task { mutant, ..Task::new(Profile::Partition, 5) };
         let within = std::time::Duration::from_secs(60);

@@ -6,7 +6,7 @@ fn passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {
 
 fn passes_all(task: &Task, seeds: std::ops::Range<u64>) {
     let summary = run(seeds, std::array::from_ref(task), 2, &|_| true);
-    let told: Vec<String> = summary
+    let report: Vec<String> = summary
         .failures
         .iter()
         .flat_map(|o| {
@@ -14,14 +14,14 @@ fn passes_all(task: &Task, seeds: std::ops::Range<u64>) {
             std::iter::once(command).chain(o.violations.iter().map(ToString::to_string))
         })
         .collect();
-    // Panics are silent where simulations run.
-    println!("{}", told.join("\n"));
+    // Print the report, because the simulator's panic hook may suppress panic messages.
+    println!("{}", report.join("\n"));
     assert!(
-        told.is_empty(),
+        report.is_empty(),
         "{} of {}:\n{}",
         summary.failures.len(),
         summary.seeds,
-        told.join("\n")
+        report.join("\n")
     );
 }
 
@@ -41,7 +41,7 @@ fn different_seeds_give_different_transcripts() {
 }
 
 #[test]
-fn parts_and_packets_of_other_sizes_change_no_deliveries() {
+fn fragment_and_packet_sizes_do_not_affect_delivery() {
     let task = Task::new(Profile::Lan, 4);
     for seed in 1..4 {
         let c = Configuration::draw(seed, &task);
@@ -50,60 +50,60 @@ fn parts_and_packets_of_other_sizes_change_no_deliveries() {
 }
 
 #[test]
-fn nodes_that_are_heard_but_do_not_hear_break_nothing() {
+fn swarm_passes_with_one_way_cuts() {
     passes(Profile::OneWay, 5, 0..3);
 }
 
 #[test]
-fn a_quiet_network_breaks_nothing() {
+fn swarm_passes_on_a_lan() {
     passes(Profile::Lan, 4, 0..3);
 }
 
 #[test]
-fn a_lossy_network_breaks_nothing() {
+fn swarm_passes_with_packet_loss() {
     passes(Profile::Lossy, 5, 0..3);
 }
 
 #[test]
-fn partitions_break_nothing() {
+fn swarm_passes_with_partitions() {
     passes(Profile::Partition, 5, 0..3);
 }
 
 #[test]
-fn slow_and_frozen_nodes_break_nothing() {
+fn swarm_passes_with_slow_and_paused_nodes() {
     passes(Profile::Slow, 4, 0..3);
 }
 
 #[test]
-fn a_cold_start_breaks_nothing() {
+fn swarm_passes_with_a_cold_start() {
     passes(Profile::ColdStart, 6, 0..3);
 }
 
 #[test]
-fn churn_breaks_nothing() {
+fn swarm_passes_with_churn() {
     passes(Profile::Churn, 5, 0..3);
 }
 
 #[test]
-fn states_in_total_order_break_nothing() {
+fn swarm_passes_with_states_and_total_order() {
     let task = Task { order: true, states: true, ..Task::new(Profile::Churn, 5) };
     passes_all(&task, 1..12);
 }
 
 #[test]
-fn everything_together_breaks_nothing() {
+fn swarm_passes_with_mixed_faults() {
     passes(Profile::Mixed, 5, 0..3);
 }
 
 #[test]
-fn synchronous_sends_break_nothing() {
+fn swarm_passes_with_synchronous_sends() {
     for profile in Profile::listed("sends").unwrap() {
         passes_all(&Task { sends: true, ..Task::new(profile, 5) }, 0..1);
     }
 }
 
 #[test]
-fn synchronous_sends_are_drawn_at_all_levels_with_and_without_time_and_to_some() {
+fn all_kinds_of_synchronous_send_are_drawn() {
     let task = Task { sends: true, ..Task::new(Profile::Lossy, 5) };
     let all: Vec<_> = (1..9).flat_map(|seed| Configuration::draw(seed, &task).schedule).collect();
     let sent: Vec<_> = all
@@ -125,21 +125,21 @@ fn synchronous_sends_are_drawn_at_all_levels_with_and_without_time_and_to_some()
 }
 
 #[test]
-fn windows_in_place_of_credits_break_nothing() {
+fn swarm_passes_on_nakack4() {
     for profile in [Profile::Lossy, Profile::Slow, Profile::Mixed] {
         passes_all(&Task { stack: Stack::Windows, ..Task::new(profile, 5) }, 0..2);
     }
 }
 
 #[test]
-fn counters_break_nothing() {
+fn swarm_passes_with_counters() {
     for profile in [Profile::Churn, Profile::Partition, Profile::Slow] {
         passes_all(&Task { counters: true, ..Task::new(profile, 5) }, 0..2);
     }
 }
 
 #[test]
-fn a_failing_seed_is_repeated_by_one_command() {
+fn replay_command_includes_the_task_options() {
     let mut task = Task::new(Profile::Lossy, 5);
     assert_eq!(task.replay_command(42), "rgroups sim replay 42 --profile lossy --members 5");
     task.stack = Stack::Windows;
@@ -151,7 +151,7 @@ fn a_failing_seed_is_repeated_by_one_command() {
 }
 
 #[test]
-fn profiles_are_read_by_their_names() {
+fn profile_names_round_trip() {
     for p in Profile::ALL {
         assert_eq!(p.name().parse(), Ok(p));
     }

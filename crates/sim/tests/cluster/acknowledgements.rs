@@ -7,7 +7,7 @@ use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
 use rgroups_core::types::send;
 use rgroups_core::wire::{Body, Flags};
 use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel, wire};
-use rgroups_sim::cluster::{Appetite, transport_addresses};
+use rgroups_sim::cluster::{Consumption, transport_addresses};
 use rgroups_sim::history::{EventKind, Fact, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -24,7 +24,7 @@ fn ordered(plan: StackPlan, uniform: bool) -> StackPlan {
     plan.insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
 }
 
-/// A, B and C; A is the coordinator and, with total order, the sequencer.
+/// Returns a group of A, B and C. A is the coordinator and, with total order, the sequencer.
 fn group(seed: u64, plan: StackPlan) -> Cluster {
     let mut c = Cluster::new(Settings::new(seed, plan));
     for name in ["A", "B", "C"] {
@@ -38,7 +38,7 @@ fn multicast(oob: bool, size: usize) -> Outgoing {
     Outgoing { oob, ..Outgoing::new(None, size) }
 }
 
-fn waited(message: Outgoing) -> Outgoing {
+fn synchronous(message: Outgoing) -> Outgoing {
     let sync = send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
     Outgoing { sync: Some(sync), ..message }
 }
@@ -49,30 +49,30 @@ fn flush(c: &mut Cluster, name: &str) -> MessageId {
     id
 }
 
-fn resolved(c: &Cluster, call: MessageId) -> Option<(usize, &OpResult)> {
-    c.history().facts.iter().enumerate().rev().find_map(|(at, fact)| match &fact.what {
-        EventKind::Resolved(m, result) if *m == call => Some((at, result)),
+fn resolved(c: &Cluster, operation: MessageId) -> Option<(usize, &OpResult)> {
+    c.history().facts.iter().enumerate().rev().find_map(|(at, fact)| match &fact.event {
+        EventKind::Resolved(m, result) if *m == operation => Some((at, result)),
         _ => None,
     })
 }
 
-fn outcome(c: &Cluster, call: MessageId) -> Option<(usize, &SyncOutcome)> {
-    match resolved(c, call)? {
+fn outcome(c: &Cluster, operation: MessageId) -> Option<(usize, &SyncOutcome)> {
+    match resolved(c, operation)? {
         (at, OpResult::Synced(outcome)) => Some((at, outcome)),
         (_, other) => panic!("{other:?}"),
     }
 }
 
 fn consumed_at(c: &Cluster, name: &str, m: MessageId) -> Option<usize> {
-    let mut facts = c.history().facts_of(c.life(name).expect("running"));
-    facts.find(|(_, f)| matches!(f.what, EventKind::Taken(taken) if taken == m)).map(|(at, _)| at)
+    let mut facts = c.history().facts_of(c.incarnation(name).expect("running"));
+    facts.find(|(_, f)| matches!(f.event, EventKind::Taken(taken) if taken == m)).map(|(at, _)| at)
 }
 
-/// Runs until `call` completes, and checks that C had consumed all of `earlier` by then.
+/// Runs until `operation` completes, and asserts that C had consumed all of `earlier` by then.
 #[track_caller]
-fn assert_covers(c: &mut Cluster, call: MessageId, earlier: &[MessageId], case: &str) {
-    assert!(c.run_until(60 * SECOND, |c| outcome(c, call).is_some()), "{case}: no outcome");
-    let (end, outcome) = outcome(c, call).expect("it has ended");
+fn assert_covers(c: &mut Cluster, operation: MessageId, earlier: &[MessageId], case: &str) {
+    assert!(c.run_until(60 * SECOND, |c| outcome(c, operation).is_some()), "{case}: no outcome");
+    let (end, outcome) = outcome(c, operation).expect("the operation has ended");
     assert_eq!((outcome.end, outcome.acknowledged.len()), (SyncEnd::Complete, 3), "{case}");
     let late = earlier.iter().filter(|m| consumed_at(c, "C", **m).is_none_or(|at| at > end));
     assert_eq!(late.count(), 0, "{case}: messages that C had not consumed");
@@ -83,61 +83,61 @@ fn send_all(c: &mut Cluster, name: &str, count: usize, message: &Outgoing) -> Ve
 }
 
 #[test]
-fn an_out_of_band_acknowledgement_covers_ordered_messages() {
+fn oob_acknowledgement_covers_ordered_messages() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(1, ordered(plan, false));
         c.cut("A", "C");
         let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
-        let call = c.send("B", &waited(multicast(true, 100))).expect("running");
+        let operation = c.send("B", &synchronous(multicast(true, 100))).expect("running");
         c.run_for(SECOND);
         c.heal();
-        assert_covers(&mut c, call, &earlier, &format!("preset {i}"));
+        assert_covers(&mut c, operation, &earlier, &format!("preset {i}"));
     }
 }
 
 #[test]
-fn an_ordered_acknowledgement_covers_out_of_band_messages() {
+fn ordered_acknowledgement_covers_oob_messages() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(2, ordered(plan, false));
         c.cut("B", "C");
         let earlier = send_all(&mut c, "B", 5, &multicast(true, 100));
-        let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+        let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
         c.run_for(SECOND);
         c.heal();
-        assert_covers(&mut c, call, &earlier, &format!("preset {i}"));
+        assert_covers(&mut c, operation, &earlier, &format!("preset {i}"));
     }
 }
 
 #[test]
-fn an_acknowledgement_covers_fragments_that_still_wait_for_credit() {
+fn acknowledgement_covers_fragments_awaiting_credit() {
     for oob_first in [false, true] {
         let mut c = group(3, StackPlan::udp());
-        c.appetite("C", Appetite::Rate(2_000_000));
+        c.consumption("C", Consumption::Rate(2_000_000));
         let earlier = send_all(&mut c, "B", 1, &multicast(oob_first, 12_000_000));
-        let call = c.send("B", &waited(multicast(!oob_first, 100))).expect("running");
-        assert_covers(&mut c, call, &earlier, &format!("oob first: {oob_first}"));
+        let operation = c.send("B", &synchronous(multicast(!oob_first, 100))).expect("running");
+        assert_covers(&mut c, operation, &earlier, &format!("oob first: {oob_first}"));
     }
 }
 
 #[test]
-fn a_flush_covers_ordered_messages_that_a_slow_member_has_not_consumed() {
+fn flush_covers_unconsumed_ordered_messages() {
     for (i, plan) in presets().into_iter().enumerate() {
         for (uniform, caller) in [(false, "B"), (false, "A"), (true, "B")] {
             let mut c = group(4, ordered(plan.clone(), uniform));
-            c.appetite("C", Appetite::Rate(100_000));
+            c.consumption("C", Consumption::Rate(100_000));
             let earlier = send_all(&mut c, "B", 50, &multicast(false, 1_000));
-            let call = flush(&mut c, caller);
-            assert_covers(&mut c, call, &earlier, &format!("preset {i}, {uniform}, {caller}"));
+            let operation = flush(&mut c, caller);
+            assert_covers(&mut c, operation, &earlier, &format!("preset {i}, {uniform}, {caller}"));
         }
     }
 }
 
 #[test]
-fn a_flush_covers_the_rest_of_a_fragmented_message() {
+fn flush_covers_remaining_fragments() {
     let mut c = group(5, StackPlan::udp());
     let earlier = send_all(&mut c, "B", 1, &multicast(false, 12_000_000));
-    let call = flush(&mut c, "B");
-    assert_covers(&mut c, call, &earlier, "fragments");
+    let operation = flush(&mut c, "B");
+    assert_covers(&mut c, operation, &earlier, "fragments");
 }
 
 #[test]
@@ -146,26 +146,26 @@ fn acknowledgements_cover_mixed_traffic_under_loss() {
         let plan = presets().into_iter().nth(seed as usize % 2).expect("a UDP preset");
         let mut c = group(seed, ordered(plan, seed % 3 == 0));
         c.set_links(Link { loss: 0.15, ..Link::lan() });
-        c.appetite("C", Appetite::Rate(300_000));
+        c.consumption("C", Consumption::Rate(300_000));
         let sender = if seed % 5 == 0 { "A" } else { "B" };
-        let (mut sent, mut calls) = (Vec::new(), Vec::new());
+        let (mut sent, mut operations) = (Vec::new(), Vec::new());
         for n in 0..30 {
             let message =
                 multicast((seed * 7 + n * n) % 3 == 0, [100, 900, 70_000][n as usize % 3]);
-            let waits = (seed + n) % 4 == 0;
-            let id = c.send(sender, &if waits { waited(message) } else { message });
+            let is_synchronous = (seed + n) % 4 == 0;
+            let id = c.send(sender, &if is_synchronous { synchronous(message) } else { message });
             sent.extend(id);
-            calls.extend(id.filter(|_| waits).map(|id| (id, sent.len())));
+            operations.extend(id.filter(|_| is_synchronous).map(|id| (id, sent.len())));
             c.run_for(MS / 4);
         }
-        for (call, count) in calls {
-            assert_covers(&mut c, call, &sent[..count], &format!("seed {seed}"));
+        for (operation, count) in operations {
+            assert_covers(&mut c, operation, &sent[..count], &format!("seed {seed}"));
         }
     }
 }
 
 #[test]
-fn a_last_multicast_is_delivered_within_two_seconds_of_the_end_of_an_outage() {
+fn last_multicast_arrives_within_two_seconds_after_outage() {
     for (i, plan) in [StackPlan::udp(), StackPlan::udp_new()].into_iter().enumerate() {
         for (outage, total_order) in [(2, false), (7, false), (20, false), (5, true)] {
             let plan = if total_order { ordered(plan.clone(), false) } else { plan.clone() };
@@ -182,12 +182,12 @@ fn a_last_multicast_is_delivered_within_two_seconds_of_the_end_of_an_outage() {
 }
 
 #[test]
-fn a_stopped_member_bounds_the_no_fc_messages_that_are_accepted() {
+fn accepted_no_fc_messages_are_bounded_with_paused_member() {
     const SIZE: usize = 50_000;
     for (i, plan) in presets().into_iter().enumerate() {
         for unicast in [false, true] {
             let mut c = group(7, plan.clone());
-            let to = c.history().id(c.life("C").expect("running"));
+            let to = c.history().id(c.incarnation("C").expect("running"));
             c.freeze("C");
             let payload = Body::bytes(vec![0; SIZE]);
             for n in 0..1_000 {
@@ -202,42 +202,42 @@ fn a_stopped_member_bounds_the_no_fc_messages_that_are_accepted() {
             c.run_for(2 * SECOND);
             let facts = c.history().facts.iter();
             let accepted =
-                facts.filter(|f| matches!(f.what, EventKind::Resolved(..))).count() * SIZE;
+                facts.filter(|f| matches!(f.event, EventKind::Resolved(..))).count() * SIZE;
             assert!(accepted <= 25_000_000, "preset {i}, unicast: {unicast}: {accepted} bytes");
         }
     }
 }
 
 #[test]
-fn a_flush_covers_unconsumed_messages_of_a_member_that_left() {
+fn flush_covers_unconsumed_messages_of_departed_member() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(20, plan);
-        c.appetite("C", Appetite::Nothing);
+        c.consumption("C", Consumption::Stopped);
         let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
         c.run_for(SECOND);
         c.leave("B");
         c.run_for(5 * SECOND);
-        let call = flush(&mut c, "A");
+        let operation = flush(&mut c, "A");
         c.run_for(2 * SECOND);
-        assert!(outcome(&c, call).is_none(), "preset {i}: C has consumed nothing");
-        c.appetite("C", Appetite::Everything);
-        assert!(c.run_until(5 * SECOND, |c| outcome(c, call).is_some()), "preset {i}");
+        assert!(outcome(&c, operation).is_none(), "preset {i}: C has consumed nothing");
+        c.consumption("C", Consumption::Unlimited);
+        assert!(c.run_until(5 * SECOND, |c| outcome(c, operation).is_some()), "preset {i}");
         assert!(earlier.iter().all(|m| consumed_at(&c, "C", *m).is_some()));
     }
 }
 
 #[test]
-fn a_flush_fails_at_a_member_that_lacks_messages_of_a_crashed_sender() {
+fn flush_fails_at_member_missing_tail_of_crashed_sender() {
     // NAKACK2 repairs the tail from A's copies; NAKACK4 keeps none.
     for (plan, failed) in [(StackPlan::udp(), 0), (StackPlan::udp_new(), 1)] {
         let mut c = group(21, plan);
         c.cut("B", "C");
         let earlier = send_all(&mut c, "B", 3, &multicast(false, 100));
-        let call = flush(&mut c, "A");
+        let operation = flush(&mut c, "A");
         c.run_for(500 * MS);
         c.crash("B");
-        assert!(c.run_until(60 * SECOND, |c| outcome(c, call).is_some()));
-        assert_eq!(outcome(&c, call).expect("ended").1.failed.len(), failed);
+        assert!(c.run_until(60 * SECOND, |c| outcome(c, operation).is_some()));
+        assert_eq!(outcome(&c, operation).expect("ended").1.failed.len(), failed);
         assert_eq!(consumed_at(&c, "C", earlier[2]).is_none(), failed == 1);
     }
 }
@@ -246,19 +246,19 @@ fn a_flush_fails_at_a_member_that_lacks_messages_of_a_crashed_sender() {
 fn close_waits_for_ordered_messages_to_arrive() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(22, ordered(plan, false));
-        let b = c.life("B").expect("running");
+        let b = c.incarnation("B").expect("running");
         c.cut("A", "C");
         let last = send_all(&mut c, "B", 3, &multicast(false, 100))[2];
         c.leave("B");
         assert!(c.run_until(15 * SECOND, |c| c.history().end_of(b).is_some()), "preset {i}");
-        let reported = |(_, f): (usize, &Fact)| matches!(f.what, EventKind::Undelivered(_));
+        let reported = |(_, f): (usize, &Fact)| matches!(f.event, EventKind::Undelivered(_));
         let reported = c.history().facts_of(b).any(reported);
         assert_eq!(reported, consumed_at(&c, "C", last).is_none(), "preset {i}");
     }
 }
 
 #[test]
-fn a_member_that_must_leave_a_minority_reports_its_queued_messages() {
+fn member_leaving_minority_reports_queued_messages() {
     for queued in [false, true] {
         let plan = StackPlan::udp()
             .with("MFC", "max_credits", "200000")
@@ -266,18 +266,18 @@ fn a_member_that_must_leave_a_minority_reports_its_queued_messages() {
             .with("PRIMARY", "quorum", "3")
             .with("PRIMARY", "minority", "leave");
         let mut c = group(23, plan);
-        let b = c.life("B").expect("running");
+        let b = c.incarnation("B").expect("running");
         // B does not read its own multicasts, so its exclusion of the others frees no credit.
-        c.appetite("B", Appetite::Nothing);
+        c.consumption("B", Consumption::Stopped);
         send_all(&mut c, "B", usize::from(queued), &multicast(false, 1_000_000));
         c.partition(&[&["A", "C"], &["B"]]);
         assert!(c.run_until(120 * SECOND, |c| c.history().end_of(b).is_some()));
-        let reported = |(_, f): (usize, &Fact)| matches!(f.what, EventKind::Undelivered(_));
+        let reported = |(_, f): (usize, &Fact)| matches!(f.event, EventKind::Undelivered(_));
         assert_eq!(c.history().facts_of(b).any(reported), queued);
     }
 }
 
-/// A group in which C has failed to process one multicast of B.
+/// Returns a group in which C has failed to process one multicast of B.
 fn after_a_failure(seed: u64) -> Cluster {
     let mut c = group(seed, StackPlan::udp());
     c.failing("C", true);
@@ -287,33 +287,33 @@ fn after_a_failure(seed: u64) -> Cluster {
     c
 }
 
-fn failures(c: &mut Cluster, call: MessageId) -> usize {
+fn failures(c: &mut Cluster, operation: MessageId) -> usize {
     c.run_for(3 * SECOND);
-    outcome(c, call).expect("ended").1.failed.len()
+    outcome(c, operation).expect("ended").1.failed.len()
 }
 
 #[test]
-fn a_failure_in_a_discarded_outcome_is_reported_again() {
-    let send = |c: &mut Cluster| c.send("B", &waited(multicast(false, 100))).expect("running");
-    let calls: [&dyn Fn(&mut Cluster) -> MessageId; 2] = [&send, &|c| flush(c, "B")];
-    for call in calls {
+fn failure_in_discarded_outcome_is_reported_again() {
+    let send = |c: &mut Cluster| c.send("B", &synchronous(multicast(false, 100))).expect("running");
+    let operations: [&dyn Fn(&mut Cluster) -> MessageId; 2] = [&send, &|c| flush(c, "B")];
+    for operation in operations {
         let mut c = after_a_failure(23);
-        let first = call(&mut c);
+        let first = operation(&mut c);
         assert_eq!(failures(&mut c, first), 1);
         // The future is dropped although its outcome is ready.
         c.command("B", Command::Cancel(OpId(u64::from(first.0))));
         for expected in [1, 0] {
-            let next = call(&mut c);
+            let next = operation(&mut c);
             assert_eq!(failures(&mut c, next), expected);
         }
     }
 }
 
 #[test]
-fn the_failure_of_an_overtaking_message_reaches_the_send_that_covers_it() {
+fn failure_of_overtaking_message_reaches_covering_send() {
     let mut c = group(24, StackPlan::udp());
     c.cut("B", "C");
-    c.send("B", &waited(multicast(false, 100)));
+    c.send("B", &synchronous(multicast(false, 100)));
     c.run_for(MS);
     c.heal();
     c.failing("C", true);
@@ -322,40 +322,40 @@ fn the_failure_of_an_overtaking_message_reaches_the_send_that_covers_it() {
     c.failing("C", false);
     c.run_for(3 * SECOND);
     for expected in [1, 0] {
-        let next = c.send("B", &waited(multicast(false, 100))).expect("running");
+        let next = c.send("B", &synchronous(multicast(false, 100))).expect("running");
         assert_eq!(failures(&mut c, next), expected);
     }
 }
 
 #[test]
-fn a_member_that_missed_the_message_with_the_sequencer_is_listed_as_failed() {
+fn member_missing_message_of_crashed_sequencer_is_failed() {
     let mut c = group(20, ordered(StackPlan::udp_new(), false));
     c.cut("A", "C");
-    let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+    let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
     c.run_for(100 * MS);
     c.crash("A");
-    assert!(c.run_until(120 * SECOND, |c| outcome(c, call).is_some()), "no outcome");
-    let (_, outcome) = outcome(&c, call).expect("it has ended");
-    assert_eq!(outcome.failed, [c.history().id(c.life("C").expect("running"))]);
+    assert!(c.run_until(120 * SECOND, |c| outcome(c, operation).is_some()), "no outcome");
+    let (_, outcome) = outcome(&c, operation).expect("the operation has ended");
+    assert_eq!(outcome.failed, [c.history().id(c.incarnation("C").expect("running"))]);
 }
 
 #[test]
-fn a_slow_member_is_awaited_across_a_change_of_sequencer() {
-    // The presets with tail repair, in which C gets the message with the next view.
+fn slow_member_is_awaited_across_sequencer_change() {
+    // The presets with tail repair, in which C receives the message with the next view.
     for (i, plan) in
         [StackPlan::udp(), StackPlan::tcp(transport_addresses(3))].into_iter().enumerate()
     {
         let mut c = group(21, ordered(plan, false));
-        c.appetite("C", Appetite::Nothing);
-        // The message reaches C so late that B probes before C has said that it is there.
+        c.consumption("C", Consumption::Stopped);
+        // The message reaches C so late that B probes before C has reported its arrival.
         c.cut("A", "C");
-        let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+        let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
         c.run_for(1500 * MS);
         c.heal();
         c.leave("A");
         c.run_for(20 * SECOND);
-        assert_eq!(outcome(&c, call), None, "preset {i}");
-        c.appetite("C", Appetite::Everything);
-        assert_covers(&mut c, call, &[call], &format!("preset {i}"));
+        assert_eq!(outcome(&c, operation), None, "preset {i}");
+        c.consumption("C", Consumption::Unlimited);
+        assert_covers(&mut c, operation, &[operation], &format!("preset {i}"));
     }
 }

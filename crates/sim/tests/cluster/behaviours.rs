@@ -1,11 +1,11 @@
-//! Rules of behaviour that no other test shows: flags in any mix, senders that come back, slow hosts.
+//! Behaviours that no other test covers: mixed message flags, returning senders and slow hosts.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::send::AckOptions;
 
 use rgroups_core::stack::query::{Query, WindowKind};
 use rgroups_core::{Duration, Rng, SyncLevel};
-use rgroups_sim::cluster::{Appetite, Cluster, Outgoing, Settings};
+use rgroups_sim::cluster::{Cluster, Consumption, Outgoing, Settings};
 use rgroups_sim::history::{EventKind, MessageId};
 
 const NAMES: [&str; 3] = ["A", "B", "C"];
@@ -18,29 +18,30 @@ fn formed(seed: u64, plan: StackPlan) -> Cluster {
     c
 }
 
-fn is_whole(c: &Cluster) -> bool {
+fn has_full_view(c: &Cluster) -> bool {
     NAMES.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == NAMES.len()))
 }
 
-/// What the application of `name` was given, in order.
+/// Returns the messages delivered to the application of `name`, in order.
 fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
-    let given = |w: &EventKind| match w {
+    let as_delivery = |w: &EventKind| match w {
         EventKind::Delivered { message, .. } => Some(*message),
         _ => None,
     };
-    let life = c.life(name).expect("it runs");
-    c.history().facts_of(life).filter_map(|(_, f)| given(&f.what)).collect()
+    let incarnation = c.incarnation(name).expect("member is running");
+    c.history().facts_of(incarnation).filter_map(|(_, f)| as_delivery(&f.event)).collect()
 }
 
-/// Payload bytes of multicasts that `name` still keeps, as a sender or for others.
-fn kept(c: &Cluster, name: &str) -> u64 {
-    let answers = c.node(name).expect("it runs").stack().ask_all(|reply| Query::Windows(reply));
-    let lists = answers.into_iter();
+/// Returns the payload bytes in the multicast windows of `name`, for all senders including itself.
+fn retained_bytes(c: &Cluster, name: &str) -> u64 {
+    let replies =
+        c.node(name).expect("member is running").stack().ask_all(|reply| Query::Windows(reply));
+    let lists = replies.into_iter();
     lists.flatten().filter(|w| w.kind == WindowKind::Multicast).map(|w| w.bytes).sum()
 }
 
-/// With a chance of one half each.
-fn in_any_way(rng: &mut Rng) -> Outgoing {
+/// Returns a random message. Each flag is set with a probability of one half.
+fn random_message(rng: &mut Rng) -> Outgoing {
     let to = rng.chance(0.3).then_some("B");
     let unreliable = rng.chance(0.5);
     let oob = rng.chance(0.5);
@@ -54,9 +55,9 @@ fn in_any_way(rng: &mut Rng) -> Outgoing {
     }
 }
 
-/// Several of them leave in one packet, and arrive in one batch.
+/// Several messages are bundled into one packet and arrive in one batch.
 #[test]
-fn messages_with_any_mix_of_flags_arrive_once_and_are_let_go() {
+fn messages_with_mixed_flags_arrive_once_and_are_purged() {
     for seed in 0..4 {
         let plan = StackPlan::udp().with("STABLE", "max_bytes", "200000");
         let mut c = formed(seed, plan);
@@ -64,73 +65,74 @@ fn messages_with_any_mix_of_flags_arrive_once_and_are_let_go() {
         let mut expected: [Vec<MessageId>; 3] = Default::default();
         for _ in 0..20 {
             for _ in 0..20 {
-                let m = in_any_way(&mut rng);
-                let id = c.send("A", &m).expect("it runs");
+                let m = random_message(&mut rng);
+                let id = c.send("A", &m).expect("member is running");
                 for (name, list) in NAMES.iter().zip(&mut expected) {
-                    let is_meant = m.to.as_ref().is_none_or(|to| to == name);
-                    if is_meant && (*name != "A" || m.loopback) {
+                    let is_receiver = m.to.as_ref().is_none_or(|to| to == name);
+                    if is_receiver && (*name != "A" || m.loopback) {
                         list.push(id);
                     }
                 }
             }
             c.run_for(SECOND);
         }
-        let empty = |c: &Cluster| NAMES.iter().all(|n| kept(c, n) == 0);
-        // A round takes up to 100 s, and is in vain for a member whose report crossed the result before it.
-        assert!(c.run_until(SECOND * 600, empty), "seed {seed}: all is stable in the end");
+        let empty = |c: &Cluster| NAMES.iter().all(|n| retained_bytes(c, n) == 0);
+        // A stability round takes up to 100 s, and has no effect for a member whose report crossed
+        // the previous round's result in transit.
+        assert!(c.run_until(SECOND * 600, empty), "seed {seed}: all messages become stable");
         for (name, expected) in NAMES.iter().zip(&expected) {
             let mut got = delivered(&c, name);
             got.sort();
-            assert_eq!(got, *expected, "seed {seed}: {name} has each once");
+            assert_eq!(got, *expected, "seed {seed}: {name} delivers each message once");
         }
     }
 }
 
-/// The application of B stands still while A is excluded and comes back.
+/// B's application consumes nothing while A is excluded and merges back.
 #[test]
-fn what_a_sender_sends_after_its_return_is_taken_after_what_it_sent_before() {
+fn fifo_order_holds_across_exclusion_of_sender() {
     let mut c = formed(1, StackPlan::udp());
-    c.appetite("B", Appetite::Nothing);
+    c.consumption("B", Consumption::Stopped);
     let mut sent: Vec<_> = (0..5).filter_map(|_| c.send("A", &Outgoing::new(None, 100))).collect();
     c.run_for(SECOND);
     c.partition(&[&["A"], &["B", "C"]]);
     let without_a = |c: &Cluster| c.view("B").is_some_and(|v| v.members.len() == 2);
     assert!(c.run_until(SECOND * 120, without_a), "A is excluded");
     c.heal();
-    assert!(c.run_until(SECOND * 120, is_whole), "A is back");
+    assert!(c.run_until(SECOND * 120, has_full_view), "A is back");
     sent.extend((0..3).filter_map(|_| c.send("A", &Outgoing::new(None, 100))));
     c.run_for(SECOND * 5);
     let taken = |c: &Cluster| -> Vec<MessageId> {
-        let life = c.life("B").expect("it runs");
+        let incarnation = c.incarnation("B").expect("member is running");
         let taken = |w: &EventKind| match w {
             EventKind::Taken(m) => Some(*m),
             _ => None,
         };
-        c.history().facts_of(life).filter_map(|(_, f)| taken(&f.what)).collect()
+        c.history().facts_of(incarnation).filter_map(|(_, f)| taken(&f.event)).collect()
     };
-    assert_eq!(taken(&c), [], "the application stood still");
-    c.appetite("B", Appetite::Everything);
+    assert_eq!(taken(&c), [], "the application is paused");
+    c.consumption("B", Consumption::Unlimited);
     c.run_for(SECOND * 5);
     assert_eq!(taken(&c), sent);
 }
 
-/// Each turn comes a third of a second late, as on a host with a small share of a processor.
+/// Each turn runs a third of a second late, as on a host with a small CPU share.
 #[test]
-fn three_slow_hosts_form_a_group_and_stay_together() {
+fn slow_hosts_form_a_stable_group() {
     for plan in [StackPlan::udp(), StackPlan::tcp(rgroups_sim::cluster::transport_addresses(3))] {
         let mut c = Cluster::new(Settings { keep_lines: false, ..Settings::new(5, plan) });
         for name in NAMES {
             c.start(name);
             c.slow(name, Duration::from_millis(333));
         }
-        assert!(c.run_until(SECOND * 120, is_whole), "one group");
+        assert!(c.run_until(SECOND * 120, has_full_view), "one group");
         let view = c.view("A");
         let mut sent = Vec::new();
         for i in 0..600 {
             sent.extend(c.send(NAMES[i % 3], &Outgoing::new(None, 100)));
             c.run_for(SECOND);
         }
-        assert!(NAMES.iter().all(|n| c.view(n) == view), "nobody is excluded");
+        assert!(NAMES.iter().all(|n| c.view(n) == view), "no member is excluded");
         c.run_for(SECOND * 10);
         for name in NAMES {
             let mut got = delivered(&c, name);

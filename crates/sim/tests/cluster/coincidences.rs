@@ -1,12 +1,12 @@
-//! Things that happen at the same time and that swarms found to go wrong, each made to happen on purpose:
-//! a seed stands for another run as soon as any protocol changes.
+//! Races that swarm runs found, each reproduced deliberately. A seed is not a lasting regression
+//! test, because any protocol change makes it produce a different run.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::stack::app::StateEnd;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Appetite, StateEnded};
+use rgroups_sim::cluster::{Consumption, StateEnded};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -14,7 +14,7 @@ use rgroups_sim::{Cluster, Outgoing, Settings};
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_millis(50);
 
-/// Splits are noticed and mended within seconds.
+/// Returns a stack that detects partitions and merges them within seconds.
 fn quick() -> StackPlan {
     StackPlan::udp()
         .with("FD_ALL3", "interval", "1000")
@@ -35,7 +35,7 @@ fn group(seed: u64, plan: StackPlan, names: &[&str]) -> Cluster {
 }
 
 #[track_caller]
-fn until_sizes(c: &mut Cluster, names: &[&str], size: usize) {
+fn await_view_size(c: &mut Cluster, names: &[&str], size: usize) {
     let has = |c: &Cluster, name| c.view(name).is_some_and(|v| v.members.len() == size);
     assert!(c.run_until(60 * SECOND, |c| names.iter().all(|n| has(c, n))), "{names:?}: {size}");
 }
@@ -49,24 +49,24 @@ fn lose(c: &mut Cluster, from: Option<&str>, to: &str, protocol: &str, kind: &st
     ));
 }
 
-/// No numbered multicast of `from` reaches `to`, and nobody else can give it.
+/// Drops the multicasts of `from` to `to`, and all multicast retransmissions to `to`.
 fn lose_multicasts(c: &mut Cluster, from: &str, to: &str) {
     lose(c, Some(from), to, "NAKACK2", "MSG");
     lose(c, None, to, "NAKACK2", "XMIT_RSP");
 }
 
 fn send(c: &mut Cluster, from: &str, m: &Outgoing) -> MessageId {
-    let sent = c.send(from, m).expect("it runs");
+    let sent = c.send(from, m).expect("member is running");
     c.run_for(MOMENT);
     sent
 }
 
-fn cast(c: &mut Cluster, from: &str) -> MessageId {
+fn multicast(c: &mut Cluster, from: &str) -> MessageId {
     send(c, from, &Outgoing::new(None, 100))
 }
 
 fn facts<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
-    c.history().facts_of(c.life(name).expect("it runs")).map(|(_, f)| &f.what)
+    c.history().facts_of(c.incarnation(name).expect("member is running")).map(|(_, f)| &f.event)
 }
 
 fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
@@ -82,20 +82,20 @@ fn fetched<'a>(c: &'a Cluster, name: &str) -> Option<&'a StateEnded> {
 }
 
 #[test]
-fn a_merge_is_told_and_orders_on_although_a_member_dies_while_it_waits() {
+fn merge_and_ordering_survive_crash_during_pending_view() {
     for seed in 1..5 {
         let plan = ordered(quick()).with("GMS", "view_synchrony", "true");
         let mut c = group(seed, plan, &["A", "B", "C", "D"]);
         c.partition(&[&["A", "B", "C"], &["D"]]);
-        until_sizes(&mut c, &["A", "B", "C"], 3);
-        until_sizes(&mut c, &["D"], 1);
-        // The reports of C, for which the merged view waits.
+        await_view_size(&mut c, &["A", "B", "C"], 3);
+        await_view_size(&mut c, &["D"], 1);
+        // Drop C's reports, which the merged view waits for.
         lose(&mut c, Some("C"), "A", "STABLE", "STABLE_GOSSIP");
         lose(&mut c, Some("C"), "B", "STABLE", "STABLE_GOSSIP");
         c.heal();
-        until_sizes(&mut c, &["D"], 4);
+        await_view_size(&mut c, &["D"], 4);
         c.crash("C");
-        let sent = [cast(&mut c, "A"), cast(&mut c, "B")];
+        let sent = [multicast(&mut c, "A"), multicast(&mut c, "B")];
         c.run_for(10 * SECOND);
         for name in ["A", "B", "D"] {
             assert!(
@@ -108,22 +108,22 @@ fn a_merge_is_told_and_orders_on_although_a_member_dies_while_it_waits() {
 }
 
 #[test]
-fn who_missed_the_view_before_a_merge_loses_nothing_of_its_own_part() {
+fn missing_view_before_merge_loses_no_subgroup_message() {
     let mut c = group(1, quick(), &["A", "B", "C", "D"]);
     lose_multicasts(&mut c, "B", "C");
     lose(&mut c, None, "C", "GMS", "VIEW");
-    // Nor does it come out that it has another view.
+    // Also keep MERGE3 from detecting that C has a different view.
     for other in ["A", "B", "D"] {
         lose(&mut c, Some("C"), other, "MERGE3", "INFO");
         lose(&mut c, Some(other), "C", "MERGE3", "INFO");
     }
-    let sent = cast(&mut c, "B");
+    let sent = multicast(&mut c, "B");
     c.partition(&[&["A", "B", "C"], &["D"]]);
-    until_sizes(&mut c, &["A", "B"], 3);
-    until_sizes(&mut c, &["D"], 1);
+    await_view_size(&mut c, &["A", "B"], 3);
+    await_view_size(&mut c, &["D"], 1);
     c.heal();
-    until_sizes(&mut c, &["A"], 4);
-    // The merged view comes, and what was lost before it does not.
+    await_view_size(&mut c, &["A"], 4);
+    // The merged view reaches C, but the messages lost before it do not.
     c.clear_rules();
     lose_multicasts(&mut c, "B", "C");
     lose(&mut c, Some("C"), "A", "NAKACK2", "XMIT_REQ");
@@ -135,10 +135,10 @@ fn who_missed_the_view_before_a_merge_loses_nothing_of_its_own_part() {
 }
 
 #[test]
-fn in_total_order_who_is_behind_delivers_what_a_dead_member_had_sent() {
+fn lagging_member_delivers_ordered_tail_of_crashed_sender() {
     let mut c = group(1, ordered(StackPlan::udp()), &["A", "B", "C"]);
     lose_multicasts(&mut c, "A", "C");
-    let sent = cast(&mut c, "B");
+    let sent = multicast(&mut c, "B");
     c.crash("B");
     c.run_for(SECOND);
     c.clear_rules();
@@ -147,42 +147,42 @@ fn in_total_order_who_is_behind_delivers_what_a_dead_member_had_sent() {
 }
 
 #[test]
-fn in_total_order_who_skips_the_view_of_a_joiner_delivers_what_that_sent() {
+fn member_skipping_join_view_delivers_ordered_messages() {
     let plan = ordered(StackPlan::udp()).with("GMS", "view_synchrony", "true");
     let mut c = group(1, plan, &["A", "B", "C"]);
-    // The decision, for which the view waits.
+    // Drop the decision that the view waits for.
     lose(&mut c, Some("A"), "C", "STABLE", "STABILITY");
     c.start("J");
-    until_sizes(&mut c, &["J"], 4);
-    let sent = [cast(&mut c, "J"), cast(&mut c, "B")];
+    await_view_size(&mut c, &["J"], 4);
+    let sent = [multicast(&mut c, "J"), multicast(&mut c, "B")];
     c.start("K");
-    until_sizes(&mut c, &["K"], 5);
+    await_view_size(&mut c, &["K"], 5);
     c.clear_rules();
-    until_sizes(&mut c, &["C"], 5);
+    await_view_size(&mut c, &["C"], 5);
     assert_eq!(delivered(&c, "C"), sent);
 }
 
 #[test]
-fn a_decider_that_never_had_a_dead_joiner_keeps_those_who_had_it() {
+fn decider_unaware_of_dead_joiner_keeps_other_members() {
     let mut c = group(1, StackPlan::udp().with("GMS", "view_synchrony", "true"), &["A", "B", "C"]);
     lose(&mut c, Some("A"), "B", "STABLE", "STABILITY");
     c.start("J");
-    until_sizes(&mut c, &["C", "J"], 4);
+    await_view_size(&mut c, &["C", "J"], 4);
     c.power_off("J");
     c.crash("A");
-    // J watched A: so B waits for A twice the timeout, and then once for J.
+    // J was monitoring A, so B waits twice the timeout for A, and then one timeout for J.
     c.run_for(17 * SECOND);
     assert_eq!(c.view("B"), c.view("C"));
     assert_eq!(c.view("B").map(|v| v.members.len()), Some(2));
 }
 
 #[test]
-fn a_state_has_what_was_delivered_out_of_band_and_that_does_not_come_again() {
+fn oob_message_in_state_is_not_redelivered() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
     c.cut("B", "A");
     c.fetch_state("B", Some("A"), 20 * SECOND);
     lose_multicasts(&mut c, "C", "A");
-    let first = cast(&mut c, "C");
+    let first = multicast(&mut c, "C");
     c.clear_rules();
     lose(&mut c, Some("A"), "C", "NAKACK2", "XMIT_REQ");
     lose(&mut c, None, "A", "NAKACK2", "XMIT_RSP");
@@ -195,12 +195,12 @@ fn a_state_has_what_was_delivered_out_of_band_and_that_does_not_come_again() {
 }
 
 #[test]
-fn a_provider_that_stays_ahead_out_of_band_leaves_the_state_to_another() {
+fn provider_with_gap_before_oob_message_yields_to_next() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
     c.cut("B", "A");
     c.fetch_state("B", None, 20 * SECOND);
     lose_multicasts(&mut c, "C", "A");
-    let first = cast(&mut c, "C");
+    let first = multicast(&mut c, "C");
     c.clear_rules();
     ["B", "C"].iter().for_each(|to| lose(&mut c, Some("A"), to, "NAKACK2", "XMIT_REQ"));
     let ahead = send(&mut c, "C", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
@@ -210,23 +210,24 @@ fn a_provider_that_stays_ahead_out_of_band_leaves_the_state_to_another() {
 }
 
 #[test]
-fn what_a_member_sent_that_came_and_went_while_a_state_was_asked_for_is_known_once() {
+fn message_of_transient_member_during_fetch_appears_once() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
     lose(&mut c, Some("B"), "C", "UNICAST3", "DATA");
     c.fetch_state("B", Some("C"), 20 * SECOND);
     c.start("J");
-    until_sizes(&mut c, &["J"], 4);
-    let sent = cast(&mut c, "J");
+    await_view_size(&mut c, &["J"], 4);
+    let sent = multicast(&mut c, "J");
     c.leave("J");
-    until_sizes(&mut c, &["B", "C"], 3);
+    await_view_size(&mut c, &["B", "C"], 3);
     c.clear_rules();
     c.run_for(5 * SECOND);
-    assert!(matches!(fetched(&c, "B"), Some(StateEnded::Given(..))));
+    assert!(matches!(fetched(&c, "B"), Some(StateEnded::Received(..))));
     assert_eq!(c.contents("B"), Some(&[sent][..]));
 }
 
-/// J joins, and asks A for its state, while a large message of A waits for B, which stands still so long.
-fn joins_within_a_message(oob: bool, pause: Duration) -> (Cluster, MessageId) {
+/// J joins and requests A's state while a large message of A is blocked on B, which stays paused
+/// for `pause`.
+fn join_during_large_message(oob: bool, pause: Duration) -> (Cluster, MessageId) {
     let plan =
         StackPlan::udp().with("MFC", "max_credits", "20000").with("FRAG2", "frag_size", "1000");
     let mut c = group(1, plan, &["A", "B"]);
@@ -241,29 +242,31 @@ fn joins_within_a_message(oob: bool, pause: Duration) -> (Cluster, MessageId) {
 }
 
 #[test]
-fn who_joins_within_a_large_message_has_it_in_its_state() {
+fn state_contains_large_message_in_flight_at_join() {
     for oob in [false, true] {
-        let (c, large) = joins_within_a_message(oob, 3 * SECOND);
+        let (c, large) = join_during_large_message(oob, 3 * SECOND);
         assert_eq!(c.contents("J"), Some(&[large][..]), "out of band: {oob}");
     }
 }
 
 #[test]
-fn a_state_that_would_lack_a_large_message_is_refused() {
-    let (c, _) = joins_within_a_message(false, 8 * SECOND);
-    let Some(StateEnded::Failed(failure)) = fetched(&c, "J") else { panic!("it has a state") };
+fn state_lacking_large_message_is_refused() {
+    let (c, _) = join_during_large_message(false, 8 * SECOND);
+    let Some(StateEnded::Failed(failure)) = fetched(&c, "J") else {
+        panic!("the fetch did not fail")
+    };
     assert_eq!(failure.end, StateEnd::NoProvider);
-    assert!(format!("{failure:?}").contains("is not complete"), "{failure:?}");
+    assert!(format!("{failure:?}").contains("is incomplete"), "{failure:?}");
 }
 
-/// So much of A waits for B, which reads nothing, that the line to `to` is full.
-fn crowded(to: Option<&str>) -> Cluster {
+/// Returns a group in which A's send queue for `to` is full, because B consumes nothing.
+fn with_full_queue(to: Option<&str>) -> Cluster {
     let mut plan = StackPlan::udp().with("FRAG2", "frag_size", "1000");
     for pool in ["MFC", "UFC"] {
         plan = plan.with(pool, "max_credits", "4000").with(pool, "max_blocked_messages", "2");
     }
     let mut c = group(1, plan, &["A", "B", "C", "D"]);
-    c.appetite("B", Appetite::Nothing);
+    c.consumption("B", Consumption::Stopped);
     for _ in 0..10 {
         send(&mut c, "A", &Outgoing::new(to, 1000));
     }
@@ -277,24 +280,24 @@ fn among(names: &[&str]) -> Outgoing {
 }
 
 #[test]
-fn a_send_to_a_subset_does_not_wait_for_multicasts_and_is_not_overtaken() {
-    let mut c = crowded(None);
+fn subset_send_bypasses_multicasts_and_is_not_overtaken() {
+    let mut c = with_full_queue(None);
     let sent =
         [send(&mut c, "A", &among(&["C", "D"])), send(&mut c, "A", &Outgoing::new(Some("C"), 100))];
     assert!(delivered(&c, "C").ends_with(&sent));
 }
 
 #[test]
-fn a_send_to_a_subset_overtakes_no_unicast_and_names_who_left_while_it_waited() {
-    let mut c = crowded(Some("B"));
-    let leaver = c.history().id(c.life("D").expect("it runs"));
+fn queued_subset_send_keeps_order_and_reports_departures() {
+    let mut c = with_full_queue(Some("B"));
+    let leaver = c.history().id(c.incarnation("D").expect("member is running"));
     let sent = [
         send(&mut c, "A", &among(&["B", "C", "D"])),
         send(&mut c, "A", &Outgoing::new(Some("C"), 100)),
     ];
     c.leave("D");
-    until_sizes(&mut c, &["A"], 3);
-    c.appetite("B", Appetite::Everything);
+    await_view_size(&mut c, &["A"], 3);
+    c.consumption("B", Consumption::Unlimited);
     c.run_for(5 * SECOND);
     assert_eq!(delivered(&c, "B"), (0..=10).map(MessageId).collect::<Vec<_>>());
     assert_eq!(delivered(&c, "C"), sent);
@@ -306,18 +309,18 @@ fn a_send_to_a_subset_overtakes_no_unicast_and_names_who_left_while_it_waited() 
 }
 
 #[test]
-fn unicast4_repeats_to_a_member_that_does_not_read_only_what_was_lost() {
+fn unicast4_retransmits_only_lost_messages_to_slow_consumer() {
     let mut c = group(1, StackPlan::udp_new(), &["A", "B"]);
-    c.appetite("B", Appetite::Nothing);
+    c.consumption("B", Consumption::Stopped);
     let first = send(&mut c, "A", &Outgoing::new(Some("B"), 100));
     c.cut("A", "B");
     let lost = send(&mut c, "A", &Outgoing::new(Some("B"), 100));
     c.heal();
     c.run_for(20 * SECOND);
     assert_eq!(delivered(&c, "B"), [first, lost]);
-    let again =
+    let retransmissions =
         facts(&c, "A").filter(|w| matches!(w, EventKind::Trace(Trace::Retransmitted { .. })));
-    assert_eq!(again.count(), 1);
+    assert_eq!(retransmissions.count(), 1);
 }
 
 #[test]
@@ -327,35 +330,35 @@ fn packets_of_another_cluster_arrive_and_are_dropped() {
         facts(c, "A").filter(|w| matches!(w, EventKind::Trace(Trace::Dropped { .. }))).count()
     };
     let before = dropped(&c);
-    c.foreigner("A");
+    c.foreign_discovery("A");
     c.run_for(MOMENT);
     assert!(dropped(&c) > before);
 }
 
 #[test]
-fn a_joiner_whose_coordinator_dies_before_answering_gets_all_since_the_successor_took_over() {
+fn joiner_without_join_response_gets_messages_since_failover() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
     c.start("J");
     lose(&mut c, None, "J", "GMS", "JOIN_RSP");
     lose(&mut c, Some("J"), "B", "GMS", "JOIN_REQ");
-    until_sizes(&mut c, &["B", "C"], 4);
+    await_view_size(&mut c, &["B", "C"], 4);
     c.crash("A");
-    until_sizes(&mut c, &["B", "C"], 3);
-    let first = cast(&mut c, "C");
+    await_view_size(&mut c, &["B", "C"], 3);
+    let first = multicast(&mut c, "C");
     c.start("K");
-    until_sizes(&mut c, &["K"], 4);
-    let second = cast(&mut c, "K");
+    await_view_size(&mut c, &["K"], 4);
+    let second = multicast(&mut c, "K");
     c.clear_rules();
-    until_sizes(&mut c, &["J"], 4);
+    await_view_size(&mut c, &["J"], 4);
     c.run_for(120 * SECOND);
     let got = delivered(&c, "J");
     assert!(got.contains(&first) && got.contains(&second), "{got:?}");
 }
 
 #[test]
-fn what_the_decider_cannot_give_of_a_tail_comes_from_another_survivor() {
-    for together in ["false", "true"] {
-        let plan = StackPlan::udp().with("GMS", "view_synchrony", together);
+fn survivor_supplies_tail_that_decider_did_not_retain() {
+    for synchronous in ["false", "true"] {
+        let plan = StackPlan::udp().with("GMS", "view_synchrony", synchronous);
         let mut c = Cluster::new(Settings::new(1, plan.clone()));
         c.start_with("A", &plan.with("NAKACK2", "retain_limit", "300"));
         for name in ["B", "C", "E", "D"] {
@@ -365,74 +368,80 @@ fn what_the_decider_cannot_give_of_a_tail_comes_from_another_survivor() {
         c.run_for(2 * SECOND);
         c.cut("D", "B");
         c.cut("D", "C");
-        let tail: Vec<MessageId> = (0..8).map(|_| cast(&mut c, "D")).collect();
+        let tail: Vec<MessageId> = (0..8).map(|_| multicast(&mut c, "D")).collect();
         c.crash("D");
-        until_sizes(&mut c, &["B", "C"], 4);
+        await_view_size(&mut c, &["B", "C"], 4);
         assert_eq!([&delivered(&c, "B"), &delivered(&c, "C")], [&tail; 2]);
     }
 }
 
 #[test]
-fn who_was_excluded_unawares_does_not_wait_for_a_state_that_it_asked_for_meanwhile() {
+fn fetch_started_while_excluded_completes_after_merge() {
     let mut c = group(1, quick(), &["A", "B", "C"]);
     c.freeze("C");
-    until_sizes(&mut c, &["A", "B"], 2);
+    await_view_size(&mut c, &["A", "B"], 2);
     c.fetch_state("C", None, 60 * SECOND);
     c.resume("C");
-    until_sizes(&mut c, &["A", "B"], 3);
+    await_view_size(&mut c, &["A", "B"], 3);
     c.run_for(2 * SECOND);
-    assert!(facts(&c, "C").any(|w| matches!(w, EventKind::StateFetched(_, StateEnded::Given(..)))));
+    assert!(
+        facts(&c, "C").any(|w| matches!(w, EventKind::StateFetched(_, StateEnded::Received(..))))
+    );
 }
 
-/// D's message was ordered, but D did not hear of that, and forwards it again after the merge.
+/// D's message was ordered, but D did not receive the ordered copy and forwards it again after the
+/// merge.
 #[test]
-fn what_a_state_contains_is_left_out_when_it_is_ordered_once_more() {
+fn message_in_state_is_skipped_when_ordered_again() {
     for (rows, size) in [(false, 100), (true, 100), (false, 100_000)] {
         let mut c = Cluster::new(Settings { rows, ..Settings::new(1, ordered(quick())) });
         c.form(&["A", "B", "D"]);
         c.run_for(SECOND);
         c.cut("A", "D");
         c.cut("B", "D");
-        // It does not order them itself meanwhile.
+        // D is paused before it can become a sequencer and order these messages itself.
         let old: Vec<_> = (0..5).filter_map(|_| c.send("D", &Outgoing::new(None, size))).collect();
         c.run_for(MOMENT);
         c.freeze("D");
-        until_sizes(&mut c, &["A", "B"], 2);
+        await_view_size(&mut c, &["A", "B"], 2);
         assert_eq!(delivered(&c, "A"), old);
         c.start_with_state("J", 10 * SECOND);
         c.start("K");
-        until_sizes(&mut c, &["J", "K"], 4);
+        await_view_size(&mut c, &["J", "K"], 4);
         c.run_for(SECOND);
         c.fetch_state("K", Some("J"), 10 * SECOND);
         c.run_for(SECOND);
         c.heal();
         c.resume("D");
-        until_sizes(&mut c, &["D", "J", "K"], 5);
-        let new = cast(&mut c, "D");
+        await_view_size(&mut c, &["D", "J", "K"], 5);
+        let new = multicast(&mut c, "D");
         c.run_for(SECOND);
         assert_eq!([delivered(&c, "J"), delivered(&c, "K")], [[new]; 2], "{rows}, {size}");
     }
 }
 
-/// What A orders while the merged view waits leaves after that view. C, which lacks the view, must not take it for the order.
+/// Messages that A orders while the merged view is pending are sent after that view. C lacks the
+/// view and must not accept them as part of the total order.
 #[test]
-fn a_sequencer_that_a_merge_relieves_orders_nothing_for_who_lags_behind() {
-    let mut relieved = 0;
+fn replaced_sequencer_orders_nothing_for_lagging_member() {
+    let mut replaced = 0;
     for seed in 1..8 {
         let mut c = group(seed, ordered(quick()), &["A", "B", "C", "D"]);
         c.partition(&[&["A", "C"], &["B", "D"]]);
-        until_sizes(&mut c, &["A", "B", "C", "D"], 2);
+        await_view_size(&mut c, &["A", "B", "C", "D"], 2);
         lose(&mut c, None, "C", "GMS", "VIEW");
         c.heal();
-        until_sizes(&mut c, &["B"], 4);
-        if c.view("B").and_then(|v| c.history().life_of(v.coordinator())) != c.life("B") {
+        await_view_size(&mut c, &["B"], 4);
+        if c.view("B").and_then(|v| c.history().incarnation_of(v.coordinator()))
+            != c.incarnation("B")
+        {
             continue;
         }
-        relieved += 1;
-        let sent = [cast(&mut c, "B"), cast(&mut c, "A")];
-        until_sizes(&mut c, &["A"], 4);
+        replaced += 1;
+        let sent = [multicast(&mut c, "B"), multicast(&mut c, "A")];
+        await_view_size(&mut c, &["A"], 4);
         c.run_for(MOMENT);
         assert_eq!((delivered(&c, "A"), delivered(&c, "C")), (sent.into(), vec![]), "seed {seed}");
     }
-    assert!(relieved > 0);
+    assert!(replaced > 0);
 }

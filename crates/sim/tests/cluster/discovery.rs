@@ -52,7 +52,7 @@ fn groups_formed_during_an_outage_merge_afterwards() {
 }
 
 #[test]
-fn store_slower_than_the_join_timeout_still_leads_to_one_view() {
+fn store_slower_than_join_timeout_still_converges() {
     let mut c =
         Cluster::new(Settings { lookup_delay: 7 * SECOND, ..settings(1, &Store::default()) });
     start_all(&mut c);
@@ -64,7 +64,7 @@ fn name_that_is_unknown_at_start_is_resolved_again() {
     let listing = |host| StackPlan::tcp([named_endpoint(Host(host))]);
     let mut c = Cluster::new(Settings::new(1, listing(1)));
     c.form(&["A"]);
-    // B lists only itself, so A has to find it.
+    // B's host list contains only itself, so A has to discover B.
     c.start_with("B", &listing(1));
     assert!(c.run_until(300 * SECOND, |c| sizes(c) == [2, 2]), "{:?}", sizes(&c));
 }
@@ -83,7 +83,7 @@ fn only_members_of_one_wire_version_form_a_group() {
         c.run_for(10 * SECOND);
         assert_eq!(sizes(&c), [2, 2, 1]);
         let delivered =
-            c.history().facts.iter().filter(|f| matches!(f.what, EventKind::Delivered { .. }));
+            c.history().facts.iter().filter(|f| matches!(f.event, EventKind::Delivered { .. }));
         assert_eq!(delivered.count(), 20);
     }
 }

@@ -1,5 +1,5 @@
-//! Failure detection that does not lie: a member that is late, or that one path does not reach, is
-//! not taken for dead, and whoever is excluded was accused by somebody of something.
+//! Accuracy of failure detection. A member that is late, or unreachable over one path, is not
+//! considered dead, and every exclusion has an accuser and evidence.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Evidence, Rng, Trace};
@@ -14,7 +14,7 @@ fn plans() -> [StackPlan; 2] {
     [StackPlan::udp(), StackPlan::tcp(transport_addresses(5))]
 }
 
-/// Suspected after five seconds of silence, and asked for one and a half.
+/// Suspects a member after 5 s of silence. Verification takes another 1.5 s.
 fn quick(plan: StackPlan) -> StackPlan {
     plan.with("FD_ALL3", "interval", "1000").with("FD_ALL3", "timeout", "5000")
 }
@@ -26,7 +26,7 @@ fn formed(seed: u64, plan: StackPlan) -> Cluster {
     c
 }
 
-/// Who was to be excluded after verification: by whom it was accused, and why.
+/// Returns the suspicions that passed verification, as suspect, accuser and evidence.
 fn suspected(c: &Cluster) -> Vec<(String, String, Evidence)> {
     let h = c.history();
     let of = |w: &EventKind| match w {
@@ -35,7 +35,7 @@ fn suspected(c: &Cluster) -> Vec<(String, String, Evidence)> {
         }
         _ => None,
     };
-    h.facts.iter().filter_map(|f| of(&f.what)).collect()
+    h.facts.iter().filter_map(|f| of(&f.event)).collect()
 }
 
 fn members(c: &Cluster, at: &str) -> usize {
@@ -43,7 +43,7 @@ fn members(c: &Cluster, at: &str) -> usize {
 }
 
 #[test]
-fn a_member_that_stands_still_for_less_than_the_timeout_stays() {
+fn pause_shorter_than_timeout_causes_no_exclusion() {
     for plan in plans() {
         for name in NAMES {
             let mut c = formed(1, plan.clone());
@@ -51,17 +51,17 @@ fn a_member_that_stands_still_for_less_than_the_timeout_stays() {
             c.run_for(SECOND * 30);
             c.resume(name);
             c.run_for(SECOND * 60);
-            assert_eq!(suspected(&c), [], "{name} stood still");
-            assert!(NAMES.iter().all(|n| members(&c, n) == 4), "{name} stood still");
+            assert_eq!(suspected(&c), [], "{name} was paused");
+            assert!(NAMES.iter().all(|n| members(&c, n) == 4), "{name} was paused");
         }
     }
 }
 
-/// Whoever watched it is gone or new: the member that stands still gets another left neighbour.
+/// The ring changes while C is paused: its monitoring left neighbour departs, or a member joins.
 #[test]
-fn a_member_that_stands_still_stays_although_the_ring_turns_meanwhile() {
-    type Turn = fn(&mut Cluster);
-    let turns: [(&str, Turn); 3] = [
+fn paused_member_survives_ring_change() {
+    type RingChange = fn(&mut Cluster);
+    let changes: [(&str, RingChange); 3] = [
         ("leaves", |c| c.leave("B")),
         ("dies", |c| c.crash("B")),
         ("joins", |c| {
@@ -69,11 +69,11 @@ fn a_member_that_stands_still_stays_although_the_ring_turns_meanwhile() {
         }),
     ];
     for plan in plans() {
-        for (how, turn) in turns {
+        for (how, change) in changes {
             let mut c = formed(2, plan.clone());
             c.freeze("C");
             c.run_for(SECOND * 2);
-            turn(&mut c);
+            change(&mut c);
             c.run_for(SECOND * 25);
             c.resume("C");
             let size = if how == "joins" { 5 } else { 3 };
@@ -90,9 +90,10 @@ fn a_member_that_stands_still_stays_although_the_ring_turns_meanwhile() {
     }
 }
 
-/// As when a laptop is closed: nothing of the others waits in a socket when it goes on.
+/// Models a suspended laptop: no packets of the other members are queued in its sockets when it
+/// resumes.
 #[test]
-fn a_host_that_was_asleep_accuses_nobody_when_it_goes_on() {
+fn resumed_host_accuses_no_member() {
     for plan in plans() {
         for seconds in [6, 60, 600] {
             for name in ["A", "D"] {
@@ -105,12 +106,13 @@ fn a_host_that_was_asleep_accuses_nobody_when_it_goes_on() {
                 let woke = c.now();
                 c.heal();
                 c.resume(name);
-                // Whom it goes on not to hear it may well accuse: if it slept
-                // for long, the others have excluded it, and do not talk to it.
+                // The member may accuse peers that remain silent from now on. After a long
+                // suspension, the others have excluded it and no longer send to it.
                 c.run_for(SECOND * 3);
-                let me = c.life(name);
+                let me = c.incarnation(name);
                 let accuses = |f: &&Fact| {
-                    f.life == me && matches!(f.what, EventKind::Trace(Trace::Accused { .. }))
+                    f.incarnation == me
+                        && matches!(f.event, EventKind::Trace(Trace::Accused { .. }))
                 };
                 let late = c.history().facts.iter().filter(|f| f.at >= woke).find(accuses);
                 assert!(late.is_none(), "{name} slept for {seconds} s: {late:?}");
@@ -120,13 +122,13 @@ fn a_host_that_was_asleep_accuses_nobody_when_it_goes_on() {
 }
 
 #[test]
-fn a_path_that_is_cut_for_a_few_seconds_in_one_direction_excludes_nobody() {
+fn brief_one_way_cut_causes_no_exclusion() {
     for plan in plans() {
         for (from, to) in [("C", "A"), ("A", "C")] {
             let mut c = formed(5, quick(plan.clone()));
             c.cut(from, to);
-            // Suspected after five to six, and without the answers of others out a second and a half
-            // later.
+            // The suspicion arises after 5 to 6 s. Without the responses of the other members, the
+            // exclusion would follow 1.5 s later.
             c.run_for(SECOND * 10);
             c.heal();
             c.run_for(SECOND * 60);
@@ -136,7 +138,7 @@ fn a_path_that_is_cut_for_a_few_seconds_in_one_direction_excludes_nobody() {
 }
 
 #[test]
-fn a_member_that_the_coordinator_never_hears_goes_although_others_hear_it() {
+fn member_that_cannot_reach_coordinator_is_excluded() {
     for plan in plans() {
         let mut c = formed(6, quick(plan));
         c.cut("C", "A");
@@ -148,15 +150,15 @@ fn a_member_that_the_coordinator_never_hears_goes_although_others_hear_it() {
 }
 
 #[test]
-fn whoever_is_excluded_was_accused_by_somebody_of_something() {
+fn every_exclusion_has_accuser_and_evidence() {
     let mut c = formed(7, quick(StackPlan::udp()));
     c.crash("C");
     c.run_for(SECOND * 3);
     let s = suspected(&c);
     assert_eq!(
         s,
-        [("C".to_owned(), "B".to_owned(), Evidence::Hearsay)],
-        "its left neighbour saw it"
+        [("C".to_owned(), "B".to_owned(), Evidence::ReportedByPeer)],
+        "C's left neighbour detects the crash"
     );
     c.freeze("D");
     c.run_for(SECOND * 10);
@@ -168,8 +170,9 @@ fn whoever_is_excluded_was_accused_by_somebody_of_something() {
     );
 }
 
-/// A member crashes, and its left neighbour, the only witness, leaves or crashes shortly after, with up
-/// to two others. The presets suspect a silent member after 40 s; the survivors must not need that.
+/// A member crashes. Shortly afterwards its left neighbour, the only witness, leaves or crashes
+/// along with up to two other members. The presets suspect a silent member after 40 s; the
+/// survivors must exclude it without relying on that timeout.
 #[test]
 fn a_suspicion_outlives_its_accuser() {
     let seeds = std::env::var("RGROUPS_CRASH_SEEDS").ok().and_then(|s| s.parse().ok());
@@ -200,7 +203,7 @@ fn a_suspicion_outlives_its_accuser() {
     assert!(slow.is_empty(), "a departed member is still in a view after 20 s: seeds {slow:?}");
 }
 
-/// Only heartbeats notice the loss of B, and only connections the later crash of the coordinator.
+/// Only heartbeats detect the loss of B, and only connections detect the coordinator's later crash.
 #[test]
 fn suspicions_of_different_detectors_add_up() {
     for plan in plans() {
@@ -208,7 +211,7 @@ fn suspicions_of_different_detectors_add_up() {
         c.freeze("B");
         let accused = |c: &Cluster| {
             let mut facts = c.history().facts.iter();
-            facts.any(|f| matches!(f.what, EventKind::Trace(Trace::Accused { .. })))
+            facts.any(|f| matches!(f.event, EventKind::Trace(Trace::Accused { .. })))
         };
         assert!(c.run_until(SECOND * 60, accused));
         c.crash("A");

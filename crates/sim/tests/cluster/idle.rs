@@ -1,4 +1,4 @@
-//! What an idle group sends: what keeps it together, at the configured rates, and nothing else.
+//! Traffic of an idle group: only the periodic protocol messages, at their configured rates.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
@@ -8,7 +8,7 @@ use rgroups_sim::{Cluster, Outgoing, Settings};
 const MEMBERS: [&str; 3] = ["A", "B", "C"];
 const MINUTES: u64 = 10;
 
-/// A group of three that has exchanged a few messages and has then been quiet for a while.
+/// Returns a group of three that has exchanged a few messages and then been idle for three minutes.
 fn quiet_group(plan: StackPlan) -> Cluster {
     let mut cluster = Cluster::new(Settings { sampling: None, ..Settings::new(7, plan) });
     cluster.form(&MEMBERS);
@@ -20,8 +20,8 @@ fn quiet_group(plan: StackPlan) -> Cluster {
     cluster
 }
 
-/// Each kind of message that may travel in an idle minute, with the most there may be of it over
-/// `MINUTES`, all receivers counted. Whatever is not named must not travel.
+/// Asserts that an idle group sends exactly the message kinds in `allowed`. Each limit applies to a
+/// period of `MINUTES` and counts a message once per receiver.
 fn sends_at_most(plan: StackPlan, allowed: &[(&str, u64)]) {
     let mut cluster = quiet_group(plan);
     cluster.start_census();
@@ -38,18 +38,20 @@ fn sends_at_most(plan: StackPlan, allowed: &[(&str, u64)]) {
     }
 }
 
-/// Three members tell two others every so many seconds.
+/// Returns the limit for a message that each of three members sends to the other two every
+/// `seconds`.
 const fn every(seconds: u64) -> u64 {
     60 * MINUTES / seconds * 6 + 6
 }
 
-/// MERGE3.min_interval.
+/// Limit for messages sent every `MERGE3.min_interval`.
 const INFOS: u64 = every(10);
-/// STABLE.desired_avg_gossip is 50 s, of which each wait is a random multiple up to two.
+/// Limit for STABLE messages. Each interval is `STABLE.desired_avg_gossip` (50 s) times a random
+/// factor of up to two.
 const GOSSIP: u64 = every(50) * 3 / 2;
 
 #[test]
-fn an_idle_group_over_udp_sends_heartbeats_merge_information_and_stability() {
+fn idle_udp_group_sends_only_periodic_messages() {
     sends_at_most(
         StackPlan::udp(),
         &[
@@ -62,7 +64,7 @@ fn an_idle_group_over_udp_sends_heartbeats_merge_information_and_stability() {
 }
 
 #[test]
-fn an_idle_group_over_tcp_refreshes_discovery_besides() {
+fn idle_tcp_group_also_refreshes_discovery() {
     sends_at_most(
         StackPlan::tcp(transport_addresses(3)),
         &[

@@ -1,16 +1,16 @@
-//! A joiner finds a group that is there, although packets are lost.
+//! Discovery of an existing group under packet loss.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Settings};
 
-/// How many seeds run; `RGROUPS_JOIN_SEEDS` runs more.
+/// Returns the number of seeds. `RGROUPS_JOIN_SEEDS` overrides it.
 fn seeds() -> u64 {
     std::env::var("RGROUPS_JOIN_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(200)
 }
 
-/// Whether a joiner's first view is one with the member that was there, and how long it took.
+/// Returns the duration of the join, or `None` if the joiner founded a group of its own.
 fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
     let mut cluster = Cluster::new(Settings::new(seed, plan));
     cluster.start("A");
@@ -26,8 +26,9 @@ fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
 }
 
 #[test]
-fn a_joiner_finds_the_group_although_a_fifth_of_all_packets_is_lost() {
+fn joiner_finds_group_under_20_percent_loss() {
     let alone = (0..seeds()).filter(|s| joins(*s, StackPlan::udp(), 0.2).is_none()).count() as u64;
-    // A request and its answer both pass in 64 of 100 cases; eight in a row fail once in 3,500.
+    // A request and its response both arrive with probability 0.64, so eight consecutive attempts
+    // fail once in 3,500 runs.
     assert!(alone * 100 <= seeds(), "{alone} of {} joiners founded a group of their own", seeds());
 }

@@ -1,9 +1,9 @@
-//! A member sends and leaves at once (decision 048).
+//! Delivery of the messages that a member sends immediately before it leaves (decision 048).
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Consumption;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -27,8 +27,8 @@ fn group(seed: u64, plan: StackPlan) -> Cluster {
     c
 }
 
-fn given_up(c: &Cluster) -> Option<Vec<String>> {
-    c.history().facts.iter().find_map(|f| match &f.what {
+fn unconfirmed_receivers(c: &Cluster) -> Option<Vec<String>> {
+    c.history().facts.iter().find_map(|f| match &f.event {
         EventKind::Undelivered(by) => {
             Some(by.iter().map(|m| c.history().name_of(*m).to_string()).collect())
         }
@@ -37,7 +37,7 @@ fn given_up(c: &Cluster) -> Option<Vec<String>> {
 }
 
 #[test]
-fn all_that_was_accepted_arrives_over_a_network_that_loses() {
+fn accepted_messages_arrive_before_leave_under_loss() {
     for seed in 0..24 {
         let (from, to) = [("A", None), ("B", None), ("B", Some("C"))][seed % 3];
         let (count, size) = [(20, 1_000), (1, 400_000)][seed % 2];
@@ -46,10 +46,10 @@ fn all_that_was_accepted_arrives_over_a_network_that_loses() {
             let sent = (0..count).filter_map(|_| c.send(from, &Outgoing::new(to, size))).count();
             c.leave(from);
             c.run_for(Duration::from_secs(15));
-            let facts = c.history().facts_of(c.life("C").expect("it stays"));
-            let got = facts.filter(|(_, f)| matches!(f.what, EventKind::Delivered { .. })).count();
+            let facts = c.history().facts_of(c.incarnation("C").expect("C is running"));
+            let got = facts.filter(|(_, f)| matches!(f.event, EventKind::Delivered { .. })).count();
             assert_eq!(
-                (got, given_up(&c), c.life(from)),
+                (got, unconfirmed_receivers(&c), c.incarnation(from)),
                 (sent, None, None),
                 "seed {seed}, stack {stack}"
             );
@@ -58,28 +58,31 @@ fn all_that_was_accepted_arrives_over_a_network_that_loses() {
 }
 
 #[test]
-fn a_member_that_stands_still_is_named_and_does_not_keep_the_leaver() {
+fn paused_receiver_is_reported_and_does_not_block_leave() {
     for (to, size) in [(None, 10), (None, 400_000), (Some("C"), 10), (Some("C"), 400_000)] {
         for plan in plans() {
             let mut c = group(1, plan);
             c.freeze("C");
-            c.send("A", &Outgoing::new(to, size)).expect("it runs");
+            c.send("A", &Outgoing::new(to, size)).expect("member is running");
             c.leave("A");
-            assert!(c.run_until(Duration::from_secs(7), |c| c.life("A").is_none()));
-            assert!(given_up(&c).is_some_and(|by| by.contains(&"C".into())), "{to:?}, {size}");
+            assert!(c.run_until(Duration::from_secs(7), |c| c.incarnation("A").is_none()));
+            assert!(
+                unconfirmed_receivers(&c).is_some_and(|by| by.contains(&"C".into())),
+                "{to:?}, {size}"
+            );
         }
     }
 }
 
 #[test]
-fn a_large_message_whose_first_fragment_waits_for_a_window_is_not_forgotten() {
+fn large_message_blocked_by_window_is_reported_on_leave() {
     let [_, _, windows] = plans();
     let mut c = group(1, windows);
-    c.appetite("C", Appetite::Nothing);
+    c.consumption("C", Consumption::Stopped);
     for size in [10; 30].into_iter().chain([20_000]) {
-        c.send("A", &Outgoing::new(None, size)).expect("it runs");
+        c.send("A", &Outgoing::new(None, size)).expect("member is running");
     }
     c.leave("A");
     c.run_for(Duration::from_secs(7));
-    assert_eq!(given_up(&c), Some(vec!["C".into()]));
+    assert_eq!(unconfirmed_receivers(&c), Some(vec!["C".into()]));
 }

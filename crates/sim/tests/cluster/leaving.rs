@@ -1,4 +1,4 @@
-//! Members that leave at the same time, in every order, know that they are out.
+//! Concurrent leaves: every leaving member receives a confirmation, in whichever order they leave.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};
@@ -7,12 +7,12 @@ use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Settings};
 
-/// How many seeds a case runs; `RGROUPS_LEAVE_SEEDS` runs more.
+/// Returns the number of seeds per case. `RGROUPS_LEAVE_SEEDS` overrides it.
 fn seeds() -> u64 {
     std::env::var("RGROUPS_LEAVE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(100)
 }
 
-/// The four presets, and one of each transport with view synchrony.
+/// Selects one of the four presets, or the UDP or TCP preset with view synchrony.
 fn plan(seed: u64) -> StackPlan {
     let tcp = || StackPlan::tcp(transport_addresses(10));
     match seed % 6 {
@@ -25,8 +25,8 @@ fn plan(seed: u64) -> StackPlan {
     }
 }
 
-/// Forms a group and lets all but `stay` random members leave within a short time. Returns what went
-/// wrong.
+/// Forms a group and makes all but `stay` random members leave within a short time. Returns a
+/// description of the failure, if any.
 fn run(seed: u64, loss: f64, stay: usize) -> Option<String> {
     let mut rng = Rng::new(seed);
     let members = 2 + stay + rng.below(6) as usize;
@@ -36,18 +36,19 @@ fn run(seed: u64, loss: f64, stay: usize) -> Option<String> {
     cluster.set_links(Link { loss, ..Link::lan() });
     let spread = [0, 1, 5, 50, 300][rng.below(5) as usize];
     rng.shuffle(&mut names);
-    let (stayers, leavers) = names.split_at(stay);
+    let (survivors, leavers) = names.split_at(stay);
     for name in leavers {
         cluster.leave(name);
         cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(spread)));
     }
     cluster.run_for(Duration::from_secs(15));
     let facts = cluster.history().facts.iter();
-    let confirmed = facts.filter(|f| matches!(f.what, EventKind::Left { confirmed: true })).count();
-    let agreed = stayers.iter().all(|m| cluster.view(m).is_some_and(|v| v.members.len() == stay));
+    let confirmed =
+        facts.filter(|f| matches!(f.event, EventKind::Left { confirmed: true })).count();
+    let agreed = survivors.iter().all(|m| cluster.view(m).is_some_and(|v| v.members.len() == stay));
     (confirmed != leavers.len() || !agreed).then(|| {
-        let asked = leavers.len();
-        format!("seed {seed}, loss {loss}, {stay} stay: {confirmed} of {asked} confirmed, views agree: {agreed}")
+        let requested = leavers.len();
+        format!("seed {seed}, loss {loss}, {stay} stay: {confirmed} of {requested} confirmed, views agree: {agreed}")
     })
 }
 
@@ -58,16 +59,16 @@ fn assert_all_confirmed(losses: &[f64], stay: impl Fn(u64) -> usize) {
 }
 
 #[test]
-fn members_that_all_leave_at_once_know_that_they_are_out() {
+fn simultaneous_leaves_of_whole_group_are_confirmed() {
     assert_all_confirmed(&[0.0], |_| 0);
 }
 
 #[test]
-fn all_leaves_are_confirmed_when_the_whole_group_leaves_on_a_lossy_link() {
+fn leaves_of_whole_group_are_confirmed_under_loss() {
     assert_all_confirmed(&[0.05, 0.2], |_| 0);
 }
 
 #[test]
-fn all_leaves_are_confirmed_when_several_members_leave_on_a_lossy_link() {
+fn leaves_of_several_members_are_confirmed_under_loss() {
     assert_all_confirmed(&[0.05, 0.2], |seed| 1 + (seed / 6 % 3) as usize);
 }

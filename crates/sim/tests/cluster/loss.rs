@@ -1,4 +1,4 @@
-//! Loss costs round trips, not rounds of a timer.
+//! Loss recovery takes round trips rather than timer intervals.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
@@ -17,20 +17,21 @@ fn group(plan: StackPlan) -> Cluster {
 }
 
 #[test]
-fn a_last_unicast_that_is_lost_is_found_by_a_probe() {
+fn probe_recovers_lost_last_unicast() {
     let mut c = group(StackPlan::udp());
     c.add_rule(Rule::new(Pattern::of_kind("UNICAST3", "DATA"), Action::Drop, Some(1)));
     c.send("A", &Outgoing::new(Some("B"), 100));
-    let came = |c: &Cluster| {
-        c.history().facts.iter().any(|f| matches!(f.what, EventKind::Delivered { .. }))
+    let delivered = |c: &Cluster| {
+        c.history().facts.iter().any(|f| matches!(f.event, EventKind::Delivered { .. }))
     };
-    assert!(!c.run_until(5 * MS, came));
-    assert!(c.run_until(20 * MS, came));
+    assert!(!c.run_until(5 * MS, delivered));
+    assert!(c.run_until(20 * MS, delivered));
 }
 
-/// Fifty windows of credit, in most of which a request, a repetition or a grant is lost too.
+/// Sends fifty times the credit limit. In most credit cycles, a request, a retransmission or a
+/// grant is lost as well.
 #[test]
-fn a_flood_under_loss_does_not_wait_for_rounds() {
+fn flood_under_loss_does_not_wait_for_timers() {
     let plan = StackPlan::udp().with("UDP", "max_size", "1400").with("FRAG2", "frag_size", "1200");
     let mut c = group(plan.with("MFC", "max_credits", "100000"));
     c.set_links(Link { loss: 0.05, ..Link::lan() });
@@ -39,8 +40,9 @@ fn a_flood_under_loss_does_not_wait_for_rounds() {
         for _ in 0..500 {
             c.send("A", &Outgoing::new(None, 1_000));
         }
-        let nearly = |c: &Cluster| c.contents("C").is_some_and(|all| all.len() + 200 >= sent);
-        assert!(c.run_until(60_000 * MS, nearly));
+        let nearly_caught_up =
+            |c: &Cluster| c.contents("C").is_some_and(|all| all.len() + 200 >= sent);
+        assert!(c.run_until(60_000 * MS, nearly_caught_up));
     }
     let took = c.now().since(began);
     assert!(took < 3_000 * MS, "{took:?}");

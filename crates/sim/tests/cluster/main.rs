@@ -4,7 +4,6 @@ mod state_common;
 
 mod acknowledgements;
 mod behaviours;
-mod calls;
 mod coincidences;
 mod discovery;
 mod failure_detection;
@@ -20,8 +19,9 @@ mod objects;
 mod order;
 mod partition_matrix;
 mod regressions;
+mod rpc;
 mod scenarios;
-mod state_in_parts;
+mod state_streaming;
 mod state_transfer;
 mod tail_checks;
 mod tail_repair;

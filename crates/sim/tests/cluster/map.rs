@@ -1,10 +1,10 @@
-//! A map that all members share, in total order: copies stay equal and races have one winner while the
-//! sequencer dies, members join and the group splits and merges.
+//! The replicated map on total order. Replicas stay equal and each race has one winner while the
+//! sequencer crashes, members join, and the group is partitioned and merges.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::services::map::{Change, surviving_part};
+use rgroups_core::services::map::{Change, surviving_partition};
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use rgroups_sim::cluster::{Cluster, Settings};
@@ -12,7 +12,7 @@ use rgroups_sim::history::{EventKind, MapEnd, MapFact};
 use rgroups_sim::network::Link;
 
 const SECOND: Duration = Duration::from_secs(1);
-const WITHIN: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
 fn key(n: usize) -> Value {
@@ -31,20 +31,20 @@ fn group_with(plan: StackPlan, seed: u64, names: &[&str]) -> Cluster {
         c.start(name);
         assert!(c.run_until(20 * SECOND, |c| c.view(name).is_some()));
     }
-    together(&mut c, names);
-    c.run_for(WITHIN);
+    await_view(&mut c, names);
+    c.run_for(CHANGE_TIMEOUT);
     c
 }
 
-fn together(c: &mut Cluster, names: &[&str]) {
+fn await_view(c: &mut Cluster, names: &[&str]) {
     let whole = |n: &&str, c: &Cluster| c.view(n).is_some_and(|v| v.members.len() == names.len());
     assert!(c.run_until(180 * SECOND, |c| names.iter().all(|n| whole(n, c))), "no common view");
 }
 
-/// What the next value of a key depends on, so that order matters.
-fn change(copy: Option<&Value>, n: usize, by: usize) -> Change {
+/// Returns a change whose effect depends on the key's current value, so that order matters.
+fn change(current: Option<&Value>, n: usize, by: usize) -> Change {
     let value = Value::Int((n * 10 + by) as i32);
-    match (n % 4, copy) {
+    match (n % 4, current) {
         (1, _) => Change::Put { key: key(n % 3), value },
         (2, _) => Change::Remove { key: key(n % 3) },
         (0, _) | (_, None) => Change::PutIfAbsent { key: key(n % 3), value },
@@ -52,59 +52,59 @@ fn change(copy: Option<&Value>, n: usize, by: usize) -> Change {
     }
 }
 
-/// Everybody who runs changes the same three keys, for so long.
-fn all_change(c: &mut Cluster, names: &[&str], how_long: Duration) {
-    let end = c.now() + how_long;
+/// Makes each of `names` repeatedly change the same three keys for `duration`.
+fn run_changes(c: &mut Cluster, names: &[&str], duration: Duration) {
+    let end = c.now() + duration;
     let mut n = 0;
     while c.now() < end {
         for (by, name) in names.iter().enumerate() {
-            let was = c.copy(name).and_then(|r| r.get(&key(n % 3)).cloned());
-            c.change(name, &change(was.as_ref(), n, by), WITHIN);
+            let was = c.replica(name).and_then(|r| r.get(&key(n % 3)).cloned());
+            c.change(name, &change(was.as_ref(), n, by), CHANGE_TIMEOUT);
         }
         n += 1;
         c.run_for(Duration::from_millis(7));
     }
 }
 
-fn all_equal(c: &Cluster, names: &[&str], why: &str) {
-    let first = c.copy(names[0]).expect("it runs");
-    assert!(!first.is_empty(), "{why}: nothing was put");
+fn assert_replicas_equal(c: &Cluster, names: &[&str], case: &str) {
+    let first = c.replica(names[0]).expect("member is running");
+    assert!(!first.is_empty(), "{case}: the map is empty");
     for name in names {
-        assert_eq!(c.copy(name), Some(first), "{why}: {name} beside {}", names[0]);
+        assert_eq!(c.replica(name), Some(first), "{case}: {name} differs from {}", names[0]);
     }
 }
 
-/// How changes have ended, by their numbers.
-fn ends(c: &Cluster) -> impl Iterator<Item = (usize, &MapEnd)> {
-    c.history().facts.iter().filter_map(|f| match &f.what {
+/// Returns the number and outcome of each completed change.
+fn outcomes(c: &Cluster) -> impl Iterator<Item = (usize, &MapEnd)> {
+    c.history().facts.iter().filter_map(|f| match &f.event {
         EventKind::Map(MapFact::Changed(n, end)) => Some((*n, end)),
         _ => None,
     })
 }
 
-/// A death or a join is no reason for a change to fail.
-fn all_are_done(c: &Cluster) {
-    assert!(ends(c).count() > 500);
-    assert_eq!(ends(c).find(|(_, end)| !matches!(end, MapEnd::Done(_))), None);
+/// Asserts that all changes succeeded. A crash or a join must not fail a change.
+fn assert_all_succeeded(c: &Cluster) {
+    assert!(outcomes(c).count() > 500);
+    assert_eq!(outcomes(c).find(|(_, end)| !matches!(end, MapEnd::Done(_))), None);
 }
 
 #[test]
-fn copies_are_equal_and_all_changes_are_done_when_the_sequencer_dies() {
+fn replicas_agree_and_changes_succeed_after_sequencer_crash() {
     for seed in 0..4 {
         let mut c = group(seed, &NAMES);
-        all_change(&mut c, &NAMES, 2 * SECOND);
+        run_changes(&mut c, &NAMES, 2 * SECOND);
         c.crash("A");
-        all_change(&mut c, &NAMES[1..], SECOND);
-        together(&mut c, &NAMES[1..]);
-        all_change(&mut c, &NAMES[1..], 2 * SECOND);
-        c.run_for(WITHIN + SECOND);
-        all_equal(&c, &NAMES[1..], &format!("seed {seed}"));
-        all_are_done(&c);
+        run_changes(&mut c, &NAMES[1..], SECOND);
+        await_view(&mut c, &NAMES[1..]);
+        run_changes(&mut c, &NAMES[1..], 2 * SECOND);
+        c.run_for(CHANGE_TIMEOUT + SECOND);
+        assert_replicas_equal(&c, &NAMES[1..], &format!("seed {seed}"));
+        assert_all_succeeded(&c);
     }
 }
 
 #[test]
-fn of_those_who_put_an_absent_key_at_once_one_does() {
+fn concurrent_put_if_absent_has_one_winner() {
     let mut c = group(1, &NAMES);
     for n in 0..30 {
         let ops: Vec<_> = NAMES
@@ -112,58 +112,59 @@ fn of_those_who_put_an_absent_key_at_once_one_does() {
             .enumerate()
             .map(|(by, name)| {
                 let put = Change::PutIfAbsent { key: key(n), value: Value::Int(by as i32) };
-                c.change(name, &put, WITHIN).expect("it runs")
+                c.change(name, &put, CHANGE_TIMEOUT).expect("member is running")
             })
             .collect();
         c.run_for(3 * SECOND);
-        let won = |op| ends(&c).any(|end| end == (op, &MapEnd::Done(Value::Null)));
+        let won = |op| outcomes(&c).any(|end| end == (op, &MapEnd::Done(Value::Null)));
         assert_eq!(ops.into_iter().filter(|op| won(*op)).count(), 1, "key {n}");
     }
-    all_equal(&c, &NAMES, "at the end");
+    assert_replicas_equal(&c, &NAMES, "at the end");
 }
 
 #[test]
-fn who_joins_while_others_change_has_what_they_have() {
+fn replica_of_joiner_converges_under_load() {
     for seed in 0..4 {
         let mut c = group(seed, &NAMES[..3]);
-        all_change(&mut c, &NAMES[..3], SECOND);
+        run_changes(&mut c, &NAMES[..3], SECOND);
         c.start("D");
-        all_change(&mut c, &NAMES[..3], 4 * SECOND);
-        together(&mut c, &NAMES);
-        all_change(&mut c, &NAMES, SECOND);
-        c.run_for(WITHIN + SECOND);
-        all_equal(&c, &NAMES, &format!("seed {seed}"));
-        all_are_done(&c);
+        run_changes(&mut c, &NAMES[..3], 4 * SECOND);
+        await_view(&mut c, &NAMES);
+        run_changes(&mut c, &NAMES, SECOND);
+        c.run_for(CHANGE_TIMEOUT + SECOND);
+        assert_replicas_equal(&c, &NAMES, &format!("seed {seed}"));
+        assert_all_succeeded(&c);
     }
 }
 
 #[test]
-fn after_a_merge_all_have_the_copy_of_the_part_that_all_compute() {
+fn merge_keeps_replica_of_surviving_subgroup() {
     for seed in 0..3 {
         let mut c = group(seed, &NAMES);
-        all_change(&mut c, &NAMES, SECOND);
+        run_changes(&mut c, &NAMES, SECOND);
         c.partition(&[&["A", "B", "C"], &["D"]]);
-        let apart =
+        let partitioned =
             |c: &Cluster| NAMES.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() < 4));
-        assert!(c.run_until(90 * SECOND, apart));
-        all_change(&mut c, &NAMES, SECOND);
-        c.run_for(WITHIN + SECOND);
-        let kept = c.copy("A").cloned();
-        assert_ne!(c.copy("D").cloned(), kept, "seed {seed}: the parts differ");
+        assert!(c.run_until(90 * SECOND, partitioned));
+        run_changes(&mut c, &NAMES, SECOND);
+        c.run_for(CHANGE_TIMEOUT + SECOND);
+        let kept = c.replica("A").cloned();
+        assert_ne!(c.replica("D").cloned(), kept, "seed {seed}: the partitions diverge");
         c.heal();
-        together(&mut c, &NAMES);
-        let view = c.view("D").expect("it runs");
-        let part = surviving_part(&view).expect("it is a merge");
-        let ids: Vec<Uuid> =
-            ["A", "B", "C"].map(|n| c.history().id(c.life(n).expect("it runs"))).into();
-        assert!(part.members.len() == 3 && ids.iter().all(|id| part.members.contains(id)));
-        c.run_for(WITHIN);
-        assert_eq!(c.copy("D").cloned(), kept);
-        all_change(&mut c, &NAMES[..3], SECOND);
-        c.run_for(WITHIN + SECOND);
-        all_change(&mut c, &NAMES, SECOND);
-        c.run_for(WITHIN + SECOND);
-        all_equal(&c, &NAMES, &format!("seed {seed}"));
+        await_view(&mut c, &NAMES);
+        let view = c.view("D").expect("member is running");
+        let subgroup = surviving_partition(&view).expect("the view is a merged view");
+        let ids: Vec<Uuid> = ["A", "B", "C"]
+            .map(|n| c.history().id(c.incarnation(n).expect("member is running")))
+            .into();
+        assert!(subgroup.members.len() == 3 && ids.iter().all(|id| subgroup.members.contains(id)));
+        c.run_for(CHANGE_TIMEOUT);
+        assert_eq!(c.replica("D").cloned(), kept);
+        run_changes(&mut c, &NAMES[..3], SECOND);
+        c.run_for(CHANGE_TIMEOUT + SECOND);
+        run_changes(&mut c, &NAMES, SECOND);
+        c.run_for(CHANGE_TIMEOUT + SECOND);
+        assert_replicas_equal(&c, &NAMES, &format!("seed {seed}"));
     }
 }
 
@@ -174,16 +175,16 @@ fn five_with_primary() -> (Cluster, [&'static str; 5]) {
     (group_with(plan, 1, &names), names)
 }
 
-/// Waits for the end of a change.
+/// Puts `value` and returns the outcome of the change.
 fn put(c: &mut Cluster, by: &str, value: i32) -> MapEnd {
     let change = Change::Put { key: key(0), value: Value::Int(value) };
-    let number = c.change(by, &change, 100 * SECOND).expect("it runs");
+    let number = c.change(by, &change, 100 * SECOND).expect("member is running");
     c.run_for(101 * SECOND);
-    ends(c).find(|(n, _)| *n == number).expect("it has ended").1.clone()
+    outcomes(c).find(|(n, _)| *n == number).expect("the change has ended").1.clone()
 }
 
 #[test]
-fn a_sequencer_that_is_cut_off_does_not_take_its_change_for_done() {
+fn isolated_sequencer_does_not_report_change_as_done() {
     let (mut c, names) = five_with_primary();
     c.partition(&[&names[..1], &names[1..]]);
     assert_eq!(put(&mut c, "A", 1), MapEnd::Unknown);
@@ -192,15 +193,15 @@ fn a_sequencer_that_is_cut_off_does_not_take_its_change_for_done() {
 }
 
 #[test]
-fn the_copy_of_the_primary_part_goes_on_though_the_other_one_is_larger() {
+fn merge_prefers_primary_replica_over_larger_subgroup() {
     let (mut c, names) = five_with_primary();
     c.partition(&[&names[..3], &names[3..]]);
     c.run_for(100 * SECOND);
     c.partition(&[&names[..2], &names[2..]]);
-    together(&mut c, &names[2..]);
+    await_view(&mut c, &names[2..]);
     assert_eq!(put(&mut c, "A", 1), MapEnd::Done(Value::Null));
     c.heal();
-    together(&mut c, &names);
+    await_view(&mut c, &names);
     assert_eq!(put(&mut c, "E", 2), MapEnd::Done(Value::Int(1)));
-    all_equal(&c, &names, "merged");
+    assert_replicas_equal(&c, &names, "merged");
 }

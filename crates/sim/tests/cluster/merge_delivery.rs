@@ -1,10 +1,10 @@
-//! What members deliver around a merge, and what they are told when their deliveries differ.
+//! Message delivery around a merge, and the events that report differences in delivery.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::types::send;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Appetite, Provision};
+use rgroups_sim::cluster::{Consumption, StatePolicy};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
@@ -15,7 +15,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
 const ALL: [&str; 3] = ["A", "B", "C"];
 
-/// Short timers, and credits and fragments small enough that `LARGE` needs many rounds of credit.
+/// Shortens the timers, and makes credits and fragments so small that `LARGE` needs many credit
+/// grants.
 fn tuned(plan: StackPlan) -> StackPlan {
     let plan = plan
         .with("MERGE3", "min_interval", "1000")
@@ -69,11 +70,11 @@ fn await_view(c: &mut Cluster, names: &[&str]) {
 }
 
 fn facts<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
-    c.history().facts_of(c.life(name).expect("running")).map(|(_, f)| &f.what)
+    c.history().facts_of(c.incarnation(name).expect("running")).map(|(_, f)| &f.event)
 }
 
 fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
-    let messages = facts(c, name).filter_map(|what| match what {
+    let messages = facts(c, name).filter_map(|event| match event {
         EventKind::Delivered { message, .. } => Some(*message),
         _ => None,
     });
@@ -82,8 +83,8 @@ fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
 
 fn delivered_in_last_view(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
     let mut messages = BTreeSet::new();
-    for what in facts(c, name) {
-        match what {
+    for event in facts(c, name) {
+        match event {
             EventKind::View(_) => messages.clear(),
             EventKind::Delivered { message, .. } => messages.extend([*message]),
             _ => {}
@@ -93,11 +94,11 @@ fn delivered_in_last_view(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
 }
 
 fn not_synchronous(c: &Cluster, name: &str) -> bool {
-    facts(c, name).any(|what| matches!(what, EventKind::Trace(Trace::NotSynchronous { .. })))
+    facts(c, name).any(|event| matches!(event, EventKind::Trace(Trace::NotSynchronous { .. })))
 }
 
 fn flush_incomplete(c: &Cluster, name: &str) -> bool {
-    facts(c, name).any(|what| matches!(what, EventKind::Trace(Trace::FlushIncomplete { .. })))
+    facts(c, name).any(|event| matches!(event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
 fn reassembly_bytes(c: &Cluster, name: &str) -> u64 {
@@ -112,7 +113,7 @@ fn send(c: &mut Cluster, from: &str, to: Option<&str>, size: usize) -> MessageId
     c.send(from, &Outgoing::new(to, size)).expect("running")
 }
 
-/// Everybody multicasts once per millisecond until all share a view, and for a little longer.
+/// Makes every member multicast once per millisecond until all share a view, and for 50 ms more.
 fn send_through_the_merge(c: &mut Cluster) {
     let (began, mut after) = (c.now(), 50);
     while after > 0 {
@@ -140,7 +141,7 @@ fn assert_synchronous(c: &Cluster, case: &str) {
 }
 
 #[test]
-fn both_sides_of_a_merge_under_load_deliver_the_same_in_the_merged_view() {
+fn subgroups_deliver_same_messages_in_merged_view() {
     let udp = tuned(StackPlan::udp());
     for (stack, plan) in [("vsync", synchronous(udp.clone())), ("order", ordered(udp))] {
         let mut c = group(1, plan, &ALL);
@@ -170,9 +171,9 @@ fn a_paused_sequencer_returns_into_a_synchronous_view() {
 }
 
 #[test]
-fn a_message_that_is_ordered_again_after_a_merge_is_reported_where_it_was_delivered_before() {
+fn message_ordered_again_after_merge_is_reported() {
     let mut c = group(1, ordered(tuned(StackPlan::udp())), &ALL);
-    // C forwards a message and is paused before it comes back.
+    // C forwards a message to the sequencer and is paused before it receives the ordered copy.
     c.cut("A", "C");
     let message = send(&mut c, "C", None, 20);
     c.run_for(10 * MILLISECOND);
@@ -188,10 +189,11 @@ fn a_message_that_is_ordered_again_after_a_merge_is_reported_where_it_was_delive
     assert_eq!(ALL.map(|name| not_synchronous(&c, name)), [true, true, false]);
 }
 
-/// `sender` sends a small, a large and a small message. B does not read, so the large one stalls.
+/// Makes `sender` send a small, a large and a small message. B consumes nothing, so the large
+/// message stalls.
 fn stall_a_large_message(c: &mut Cluster, sender: &str, large: &Outgoing) -> [MessageId; 3] {
     let to = large.to.as_deref();
-    c.appetite("B", Appetite::Nothing);
+    c.consumption("B", Consumption::Stopped);
     let first = c.send(sender, &Outgoing { size: 5_000, ..large.clone() }).expect("running");
     let sent = [first, c.send(sender, large).expect("running"), send(c, sender, to, 20)];
     c.run_for(SECOND);
@@ -200,7 +202,7 @@ fn stall_a_large_message(c: &mut Cluster, sender: &str, large: &Outgoing) -> [Me
 }
 
 #[test]
-fn a_large_message_of_a_member_that_is_excluded_and_merges_back_is_delivered_whole() {
+fn large_message_survives_exclusion_and_merge_of_sender() {
     let mut lost = Vec::new();
     for (stack, plan) in stacks() {
         for (sender, other) in [("C", "A"), ("A", "C")] {
@@ -218,7 +220,7 @@ fn a_large_message_of_a_member_that_is_excluded_and_merges_back_is_delivered_who
                 await_view(&mut c, &if sender == "C" { ["A", "B"] } else { ["B", "C"] });
                 c.resume(sender);
                 await_view(&mut c, &ALL);
-                c.appetite("B", Appetite::Everything);
+                c.consumption("B", Consumption::Unlimited);
                 c.run_for(30 * SECOND);
                 let receivers = if to.is_some() { &["B"][..] } else { &["B", other, sender] };
                 for name in receivers {
@@ -236,7 +238,7 @@ fn a_large_message_of_a_member_that_is_excluded_and_merges_back_is_delivered_who
 }
 
 #[test]
-fn a_large_message_that_is_half_sent_at_a_merge_reaches_the_other_side() {
+fn large_message_in_flight_at_merge_reaches_other_subgroup() {
     let mut lost = Vec::new();
     // The seeds differ in which side provides the sequencer of the merged view.
     for ((stack, plan), seed) in
@@ -250,7 +252,7 @@ fn a_large_message_that_is_half_sent_at_a_merge_reaches_the_other_side() {
         let sent = stall_a_large_message(&mut c, "C", &Outgoing::new(None, LARGE));
         c.heal();
         await_view(&mut c, &names);
-        c.appetite("B", Appetite::Everything);
+        c.consumption("B", Consumption::Unlimited);
         c.run_for(30 * SECOND);
         for name in names {
             let (got, bytes) = (delivered(&c, name), reassembly_bytes(&c, name));
@@ -263,7 +265,7 @@ fn a_large_message_that_is_half_sent_at_a_merge_reaches_the_other_side() {
 }
 
 #[test]
-fn a_joiner_frees_the_fragments_of_a_message_that_began_before_it_joined() {
+fn joiner_frees_fragments_of_message_begun_before_join() {
     for (stack, plan) in stacks() {
         for oob in [false, true] {
             let mut c = group(1, plan.clone(), &["A", "B"]);
@@ -271,7 +273,7 @@ fn a_joiner_frees_the_fragments_of_a_message_that_began_before_it_joined() {
             let sent = stall_a_large_message(&mut c, "A", &large);
             c.start("C");
             await_view(&mut c, &ALL);
-            c.appetite("B", Appetite::Everything);
+            c.consumption("B", Consumption::Unlimited);
             c.run_for(30 * SECOND);
             assert!(delivered(&c, "B").contains(&sent[1]), "{stack}, oob {oob}");
             assert_eq!(reassembly_bytes(&c, "C"), 0, "{stack}, oob {oob}");
@@ -279,7 +281,7 @@ fn a_joiner_frees_the_fragments_of_a_message_that_began_before_it_joined() {
     }
 }
 
-/// `dead` crashes after B has multicast five messages, which C misses if `missed`.
+/// Crashes `dead` after B has multicast five messages, which C misses if `missed` is set.
 fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
     let mut c = group(1, plan, &ALL);
     if missed {
@@ -297,7 +299,7 @@ fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
 }
 
 #[test]
-fn on_nakack4_survivors_are_told_exactly_when_they_differ_in_the_last_messages() {
+fn nakack4_reports_incomplete_flush_only_if_tails_differ() {
     let plan = tuned(StackPlan::udp_new());
     for (plan, dead, other) in [(plan.clone(), "B", "A"), (ordered(plan), "A", "B")] {
         for missed in [false, true] {
@@ -313,9 +315,9 @@ fn on_nakack4_survivors_are_told_exactly_when_they_differ_in_the_last_messages()
 }
 
 #[test]
-fn a_unicast_of_a_joiner_follows_the_view_that_a_state_transfer_holds_back() {
+fn joiner_unicast_follows_view_held_by_state_transfer() {
     let mut c = group(1, StackPlan::udp(), &["A", "B"]);
-    c.provide_state("A", Provision::Silent);
+    c.provide_state("A", StatePolicy::Silent);
     c.fetch_state("B", Some("A"), 10 * SECOND);
     c.start("C");
     c.run_for(3 * SECOND);
@@ -335,38 +337,38 @@ fn await_members(c: &mut Cluster, name: &str, count: usize) {
     assert!(c.run_until(30 * SECOND, done), "{name} has no view of {count}");
 }
 
-/// Who multicasts in the view that D skips.
+/// The member that multicasts in the view that D skips.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum SkippedSender {
-    Nobody,
+    NoSender,
     Member,
     Joiner,
 }
 
 #[test]
-fn a_member_that_delivers_the_messages_of_a_skipped_view_late_is_told() {
-    use SkippedSender::{Joiner, Member, Nobody};
+fn late_delivery_from_skipped_view_is_reported() {
+    use SkippedSender::{Joiner, Member, NoSender};
     let udp = tuned(StackPlan::udp());
     let (order, vsync) = (ordered(udp.clone()), synchronous(udp));
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for (stack, plan, sender) in [
-        ("order", &order, Nobody),
+        ("order", &order, NoSender),
         ("order", &order, Member),
         ("order", &order, Joiner),
         ("vsync", &vsync, Joiner),
     ] {
         let mut c = group(1, plan.clone(), &["A", "B", "C", "D"]);
-        // D does not learn the decision about the next view, which brings a joiner or a new sequencer.
+        // D misses the decision on the next view, which adds a joiner or changes the sequencer.
         let (decider, members) = if sender == Joiner { ("A", 5) } else { ("B", 3) };
         drop_messages(&mut c, decider, "D", "STABLE", "STABILITY");
         match sender {
             Joiner => c.start("J"),
-            Member | Nobody => c.crash("A"),
+            Member | NoSender => c.crash("A"),
         }
         await_members(&mut c, "C", members);
         c.run_for(10 * MILLISECOND);
         let from = if sender == Joiner { "J" } else { "C" };
-        let sent = (sender != Nobody).then(|| send(&mut c, from, None, 20));
+        let sent = (sender != NoSender).then(|| send(&mut c, from, None, 20));
         c.start("K");
         await_members(&mut c, "C", members + 1);
         c.clear_rules();
@@ -374,16 +376,16 @@ fn a_member_that_delivers_the_messages_of_a_skipped_view_late_is_told() {
         c.run_for(3 * SECOND);
         assert!(delivered_in_last_view(&c, "C").is_empty());
         assert_eq!(delivered_in_last_view(&c, "D"), sent.into_iter().collect());
-        let told = ["C", "D"].map(|name| not_synchronous(&c, name));
-        if told != [false, sent.is_some()] {
-            wrong.push(format!("{stack}, {sender:?}: {told:?}"));
+        let reported = ["C", "D"].map(|name| not_synchronous(&c, name));
+        if reported != [false, sent.is_some()] {
+            failures.push(format!("{stack}, {sender:?}: {reported:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
-fn on_nakack4_a_former_sequencer_does_not_order_a_late_forward_when_it_returns_to_office() {
+fn nakack4_reinstated_sequencer_ignores_stale_forward() {
     let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
     c.partition(&[&["A", "B"], &["C", "D"]]);
     await_view(&mut c, &["A", "B"]);
@@ -397,7 +399,8 @@ fn on_nakack4_a_former_sequencer_does_not_order_a_late_forward_when_it_returns_t
     c.clear_rules();
     await_view(&mut c, &["A", "B", "C", "D"]);
     c.run_for(3 * SECOND);
-    let leads = c.view("A").expect("running").coordinator() == c.history().id(c.life("A").unwrap());
+    let leads =
+        c.view("A").expect("running").coordinator() == c.history().id(c.incarnation("A").unwrap());
     let (first, [former, sender]) =
         if leads { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
     assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
@@ -415,15 +418,16 @@ fn on_nakack4_a_former_sequencer_does_not_order_a_late_forward_when_it_returns_t
 }
 
 #[test]
-fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledged() {
+fn large_message_at_merge_is_delivered_or_unacknowledged() {
     for (stack, plan) in stacks() {
         let (mut whole, mut lost) = (0, 0);
-        // The last fragment leaves while C is excluded, or this long after B has the merged view.
+        // The last fragment is sent while C is excluded (`None`), or the given number of
+        // milliseconds after B installs the merged view.
         for after_merge in [None, Some(0), Some(5), Some(200)] {
             for to in [None, Some("B")] {
                 let case = format!("{stack}, to {to:?}, {after_merge:?} ms");
                 let mut c = group(1, plan.clone(), &ALL);
-                c.appetite("B", Appetite::Nothing);
+                c.consumption("B", Consumption::Stopped);
                 let sync =
                     send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
                 send(&mut c, "C", to, 5_000);
@@ -433,7 +437,7 @@ fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledg
                 c.freeze("C");
                 await_view(&mut c, &["A", "B"]);
                 if after_merge.is_none() {
-                    c.appetite("B", Appetite::Everything);
+                    c.consumption("B", Consumption::Unlimited);
                 }
                 c.resume("C");
                 if after_merge.is_none() {
@@ -445,17 +449,17 @@ fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledg
                 c.set_link("A", "C", Link { delay: 50 * MILLISECOND, ..Link::lan() });
                 await_members(&mut c, "B", 3);
                 c.run_for(after_merge.unwrap_or(0) * MILLISECOND);
-                c.appetite("B", Appetite::Everything);
+                c.consumption("B", Consumption::Unlimited);
                 c.run_for(30 * SECOND);
 
-                let outcome = facts(&c, "C").find_map(|what| match what {
+                let outcome = facts(&c, "C").find_map(|event| match event {
                     EventKind::Resolved(m, OpResult::Synced(outcome)) if *m == message => {
                         Some(outcome)
                     }
                     _ => None,
                 });
                 let outcome = outcome.unwrap_or_else(|| panic!("{case}: the send did not end"));
-                let b = c.history().id(c.life("B").expect("running"));
+                let b = c.history().id(c.incarnation("B").expect("running"));
                 if delivered(&c, "B").contains(&message) {
                     whole += 1;
                 } else {
@@ -471,11 +475,11 @@ fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledg
 }
 
 #[test]
-fn on_nakack4_a_survivor_that_discards_ordered_messages_of_a_removed_member_is_told() {
+fn nakack4_reports_discarded_ordered_tail() {
     for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
         let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
         if lags {
-            // C gets the view by unicast, ahead of the sequencer's stream.
+            // C receives the view by unicast, ahead of the sequencer's stream.
             drop_messages(&mut c, "A", "C", "NAKACK4", "MSG");
             drop_messages(&mut c, "A", "C", "NAKACK4", "XMIT_RSP");
         }
@@ -489,8 +493,8 @@ fn on_nakack4_a_survivor_that_discards_ordered_messages_of_a_removed_member_is_t
         assert_eq!(delivered(&c, "D"), sent);
         assert_eq!(delivered(&c, "C").is_empty(), discards);
         let events = ["A", "C", "D"].map(|name| {
-            let is_event = |what: &&EventKind| {
-                matches!(what, EventKind::Trace(Trace::OrderedTailDiscarded { .. }))
+            let is_event = |event: &&EventKind| {
+                matches!(event, EventKind::Trace(Trace::OrderedTailDiscarded { .. }))
             };
             facts(&c, name).filter(is_event).count()
         });

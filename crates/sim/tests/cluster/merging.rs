@@ -1,4 +1,4 @@
-//! Merges of which a part dies.
+//! Merges during which a subgroup crashes, and merges after one-way cuts.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};
@@ -9,15 +9,15 @@ use rgroups_sim::oracle::views;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Members that are started one after the other and end in one view. A, the coordinator, has the
-/// lowest identity, so it leads merges.
+/// Returns a cluster whose members were started in order and share one view. A, the coordinator,
+/// has the lowest UUID, so it is the merge leader.
 fn cluster(names: &[&str]) -> Cluster {
     let mut clusters = (1..100).map(|seed| formed(seed, names));
     let lowest = |c: &Cluster| {
-        let id = |n: &&str| c.life(n).map(|l| c.history().id(l));
+        let id = |n: &&str| c.incarnation(n).map(|l| c.history().id(l));
         names.iter().map(id).min() == Some(id(&"A"))
     };
-    clusters.find(lowest).expect("one of a hundred seeds makes A the lowest")
+    clusters.find(lowest).expect("no seed gives A the lowest UUID")
 }
 
 fn formed(seed: u64, names: &[&str]) -> Cluster {
@@ -41,18 +41,18 @@ fn members(c: &Cluster, name: &str) -> usize {
     c.view(name).map_or(0, |v| v.members.len())
 }
 
-/// Whether `name` was asked to take part in a merge.
-fn was_asked(c: &Cluster, name: &str) -> bool {
-    let life = c.life(name);
+/// Returns whether `name` received a merge request.
+fn received_merge_request(c: &Cluster, name: &str) -> bool {
+    let incarnation = c.incarnation(name);
     let asked = |w: &EventKind| matches!(w, EventKind::Trace(Trace::Merge { step: "asked" }));
-    c.history().facts.iter().any(|f| f.life == life && asked(&f.what))
+    c.history().facts.iter().any(|f| f.incarnation == incarnation && asked(&f.event))
 }
 
 #[test]
-fn a_part_that_is_suspected_before_the_merge_ends_is_no_part_of_the_view() {
+fn subgroup_suspected_during_merge_is_left_out() {
     let mut c = cluster(&["A", "B", "C", "D"]);
-    // C hears nobody and goes on alone; the others hear it, and keep it in their view. D is alone on
-    // both sides.
+    // C receives nothing and forms a singleton view, while A and B still receive from C and keep it
+    // in their view. D is cut off in both directions.
     for other in ["A", "B"] {
         c.cut(other, "C");
     }
@@ -62,7 +62,7 @@ fn a_part_that_is_suspected_before_the_merge_ends_is_no_part_of_the_view() {
     }
     assert!(c.run_until(30 * SECOND, |c| members(c, "C") == 1 && members(c, "D") == 1));
     assert!(c.run_until(30 * SECOND, |c| members(c, "A") == 3), "A, B and C");
-    // The leader waits for B until half of merge_timeout is over.
+    // The merge leader waits for B's digest until half of `merge_timeout` has passed.
     let pattern = Pattern {
         from: c.host("B"),
         to: c.host("A"),
@@ -72,7 +72,7 @@ fn a_part_that_is_suspected_before_the_merge_ends_is_no_part_of_the_view() {
     };
     c.add_rule(Rule::new(pattern, Action::Drop, None));
     c.heal();
-    assert!(c.run_until(30 * SECOND, |c| was_asked(c, "C")), "a merge begins");
+    assert!(c.run_until(30 * SECOND, |c| received_merge_request(c, "C")), "a merge begins");
     c.crash("C");
     let merged = |c: &Cluster| c.view("A").is_some_and(|v| v.is_merge());
     let ended = c.run_until(30 * SECOND, merged);
@@ -80,20 +80,21 @@ fn a_part_that_is_suspected_before_the_merge_ends_is_no_part_of_the_view() {
     c.clear_rules();
     assert!(c.run_until(60 * SECOND, |c| members(c, "A") == 3 && members(c, "D") == 3));
     for fact in &c.history().facts {
-        let EventKind::View(v) = &fact.what else { continue };
-        for part in v.subgroups.iter() {
-            let left = part.members.iter().any(|m| v.contains(*m));
-            assert!(left, "nobody of {part} is in {v}");
+        let EventKind::View(v) = &fact.event else { continue };
+        for subgroup in v.subgroups.iter() {
+            let represented = subgroup.members.iter().any(|m| v.contains(*m));
+            assert!(represented, "no member of subgroup {subgroup} is in {v}");
         }
     }
 }
 
-/// One-way cuts leave members in views whose coordinator has moved on. Such a member speaks for its
-/// part in a merge but does not lead it, so the merged view must not bear its name.
+/// One-way cuts leave members in views whose coordinator has already installed another view. Such a
+/// member represents its subgroup in a merge but is not the merge leader, so it must not be the
+/// creator in the merged view's id (decision 058).
 #[test]
 fn view_ids_stay_unique_under_many_one_way_cuts() {
     let names = ["A", "B", "C", "D", "E", "F"];
-    let mut found = Vec::new();
+    let mut violations = Vec::new();
     for seed in 0..30 {
         let (mut c, mut rng) = (formed(seed, &names), Rng::new(seed));
         for _ in 0..2 {
@@ -106,7 +107,7 @@ fn view_ids_stay_unique_under_many_one_way_cuts() {
             c.heal();
         }
         c.run_for(20 * SECOND);
-        found.extend(views::check(c.history()).into_iter().take(1).map(|v| (seed, v)));
+        violations.extend(views::check(c.history()).into_iter().take(1).map(|v| (seed, v)));
     }
-    assert!(found.is_empty(), "{found:#?}");
+    assert!(violations.is_empty(), "{violations:#?}");
 }

@@ -1,18 +1,19 @@
-//! Locks and counters in heavy use while one coordinator after the other dies.
+//! Locks and counters under heavy use while successive coordinators crash.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::{ProtocolConfig, StackPlan};
 use rgroups_core::services::counter::{CounterAction, CounterConfig};
 use rgroups_core::services::lock::LockConfig;
-use rgroups_sim::history::{EventKind, UseEnd};
+use rgroups_sim::history::{EventKind, ObjectResult};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Settings, oracle};
 
 const MS: Duration = Duration::from_millis(1);
 const NAMES: [&str; 3] = ["A", "B", "C"];
 
-/// Ten times: the two younger members do something fifty times each, and meanwhile the oldest dies.
-fn while_coordinators_die(
+/// Runs ten rounds. In each, the two younger members call `act` fifty times each, and the oldest
+/// member crashes halfway through.
+fn run_with_coordinator_crashes(
     top: impl Into<ProtocolConfig>,
     act: impl Fn(&mut Cluster, &str),
 ) -> Cluster {
@@ -35,37 +36,37 @@ fn while_coordinators_die(
     c
 }
 
-fn ends(c: &Cluster) -> impl Iterator<Item = &UseEnd> {
-    c.history().facts.iter().filter_map(|f| match &f.what {
-        EventKind::Used(_, how) => Some(how),
+fn outcomes(c: &Cluster) -> impl Iterator<Item = &ObjectResult> {
+    c.history().facts.iter().filter_map(|f| match &f.event {
+        EventKind::ObjectOpEnded(_, how) => Some(how),
         _ => None,
     })
 }
 
 #[test]
-fn short_waits_on_slow_links_leave_no_lock_behind_while_keepers_die() {
-    let mut c = while_coordinators_die(LockConfig::default(), |c, by| {
+fn lock_timeouts_leak_no_lock_across_coordinator_crashes() {
+    let mut c = run_with_coordinator_crashes(LockConfig::default(), |c, by| {
         c.lock(by, "door", 50 * MS, 5 * MS);
     });
-    let had = |end: &&UseEnd| matches!(end, UseEnd::Locked(Ok(_)));
-    let before = ends(&c).filter(had).count();
-    assert!((50..950).contains(&before), "grants and deadlines are to race: {before} of 1,000");
+    let acquired = |end: &&ObjectResult| matches!(end, ObjectResult::Locked(Ok(_)));
+    let before = outcomes(&c).filter(acquired).count();
+    assert!((50..950).contains(&before), "grants must race with deadlines: {before} of 1,000");
     c.lock("A", "door", Duration::ZERO, MS);
     c.run_for(1_000 * MS);
-    assert_eq!(ends(&c).filter(had).count(), before + 1, "it is free at once");
+    assert_eq!(outcomes(&c).filter(acquired).count(), before + 1, "the lock is free immediately");
     assert_eq!(oracle::locks::check(c.history(), 3), []);
 }
 
 #[test]
-fn every_increment_counts_once_while_coordinators_die() {
-    let c = while_coordinators_die(CounterConfig::default(), |c, by| {
+fn increments_apply_once_across_coordinator_crashes() {
+    let c = run_with_coordinator_crashes(CounterConfig::default(), |c, by| {
         c.count(by, "visits", CounterAction::AddAndGet(1), 10_000 * MS);
     });
-    let number = |end: &UseEnd| match end {
-        UseEnd::Counted(Ok(n)) => *n,
+    let number = |end: &ObjectResult| match end {
+        ObjectResult::Counted(Ok(n)) => *n,
         other => panic!("{other:?}"),
     };
-    let mut numbers: Vec<i64> = ends(&c).map(number).collect();
+    let mut numbers: Vec<i64> = outcomes(&c).map(number).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, (1..=1_000).collect::<Vec<_>>());
 }

@@ -1,4 +1,4 @@
-//! Total order over whole stacks: the sequencer goes at every point of a burst; and the uniform level.
+//! Total order on full stacks: loss of the sequencer at each point of a burst, and uniform order.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
@@ -13,7 +13,7 @@ fn plan(uniform: bool) -> StackPlan {
         .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
 }
 
-/// A to D, of which these want uniform order.
+/// Returns a group of A to D, in which the members named in `uniform` use uniform order.
 fn group(uniform: &str) -> Cluster {
     let mut c = Cluster::new(Settings::new(1, plan(false)));
     for name in ["A", "B", "C", "D"] {
@@ -23,14 +23,14 @@ fn group(uniform: &str) -> Cluster {
     c
 }
 
-fn cast(c: &mut Cluster, from: &str) -> MessageId {
-    c.send(from, &Outgoing::new(None, 100)).expect("it runs")
+fn multicast(c: &mut Cluster, from: &str) -> MessageId {
+    c.send(from, &Outgoing::new(None, 100)).expect("member is running")
 }
 
-/// What `name` has delivered; `None` where it was told that the rest is not uniform.
-fn seen(c: &Cluster, name: &str) -> Vec<Option<MessageId>> {
-    let facts = c.history().facts_of(c.life(name).expect("it runs"));
-    let each = facts.filter_map(|(_, f)| match f.what {
+/// Returns the messages that `name` has delivered, with `None` in place of each `NotUniform` event.
+fn deliveries(c: &Cluster, name: &str) -> Vec<Option<MessageId>> {
+    let facts = c.history().facts_of(c.incarnation(name).expect("member is running"));
+    let each = facts.filter_map(|(_, f)| match f.event {
         EventKind::Delivered { message, .. } => Some(Some(message)),
         EventKind::NotUniform => Some(None),
         _ => None,
@@ -39,17 +39,17 @@ fn seen(c: &Cluster, name: &str) -> Vec<Option<MessageId>> {
 }
 
 #[test]
-fn wherever_in_a_burst_the_sequencer_goes_all_deliver_all_of_it_in_one_order() {
+fn total_order_survives_sequencer_loss_during_burst() {
     const BURST: usize = 10;
-    for (how, point) in ["dies", "leaves", "dies, and the next"]
+    for (how, point) in ["dies", "leaves", "dies with its successor"]
         .into_iter()
         .flat_map(|h| (0..BURST).map(move |p| (h, p)))
     {
         let mut c = group("D");
         let mut sent = [Vec::new(), Vec::new()];
         for n in 0..BURST {
-            sent[0].push(cast(&mut c, "C"));
-            sent[1].push(cast(&mut c, "D"));
+            sent[0].push(multicast(&mut c, "C"));
+            sent[1].push(multicast(&mut c, "D"));
             match how {
                 _ if n + 2 == point => c.cut("A", "D"),
                 _ if n != point => {}
@@ -59,7 +59,7 @@ fn wherever_in_a_burst_the_sequencer_goes_all_deliver_all_of_it_in_one_order() {
             c.run_for(Duration::from_micros(150));
         }
         c.heal();
-        if how == "dies, and the next" {
+        if how == "dies with its successor" {
             assert!(
                 c.run_until(60 * SECOND, |c| c.view("C").is_some_and(|v| v.members.len() == 3))
             );
@@ -67,76 +67,82 @@ fn wherever_in_a_burst_the_sequencer_goes_all_deliver_all_of_it_in_one_order() {
             c.crash("B");
         }
         c.run_for(20 * SECOND);
-        let order = c.contents("C").expect("it runs");
-        assert_eq!(c.contents("D"), Some(order), "it {how} at {point}");
+        let order = c.contents("C").expect("member is running");
+        assert_eq!(c.contents("D"), Some(order), "sequencer {how} at {point}");
         for own in sent {
-            assert!(order.iter().filter(|m| own.contains(m)).eq(&own), "it {how} at {point}");
+            assert!(
+                order.iter().filter(|m| own.contains(m)).eq(&own),
+                "sequencer {how} at {point}"
+            );
         }
     }
 }
 
 #[test]
-fn who_wants_uniform_order_waits_until_the_last_member_has_a_message_and_the_others_do_not() {
-    for (waits, does_not) in [("A", "B"), ("B", "A")] {
-        let mut c = group(waits);
+fn only_uniform_members_wait_for_all_receivers() {
+    for (uniform_member, plain_member) in [("A", "B"), ("B", "A")] {
+        let mut c = group(uniform_member);
         c.freeze("D");
-        let m = cast(&mut c, "C");
+        let m = multicast(&mut c, "C");
         c.run_for(3 * SECOND);
-        assert_eq!((seen(&c, waits), seen(&c, does_not)), (vec![], vec![Some(m)]));
+        assert_eq!(
+            (deliveries(&c, uniform_member), deliveries(&c, plain_member)),
+            (vec![], vec![Some(m)])
+        );
         c.resume("D");
         c.run_for(SECOND / 100);
-        assert_eq!(seen(&c, waits), [Some(m)]);
+        assert_eq!(deliveries(&c, uniform_member), [Some(m)]);
     }
 }
 
 #[test]
-fn a_part_that_is_cut_off_is_told_before_it_delivers_what_the_others_lack() {
+fn partition_reports_not_uniform_before_delivering() {
     let mut c = group("ABCD");
-    let everywhere = Some(cast(&mut c, "A"));
+    let everywhere = Some(multicast(&mut c, "A"));
     c.run_for(SECOND);
     c.partition(&[&["A", "B"], &["C", "D"]]);
-    let here = Some(cast(&mut c, "A"));
+    let here = Some(multicast(&mut c, "A"));
     c.run_for(90 * SECOND);
-    let next = Some(cast(&mut c, "A"));
+    let next = Some(multicast(&mut c, "A"));
     c.run_for(SECOND);
-    assert_eq!(seen(&c, "B"), [everywhere, None, here, next]);
-    assert_eq!(seen(&c, "C"), [everywhere]);
+    assert_eq!(deliveries(&c, "B"), [everywhere, None, here, next]);
+    assert_eq!(deliveries(&c, "C"), [everywhere]);
 }
 
 #[test]
-fn beside_a_member_of_jgroups_nothing_is_uniform_and_that_is_said_once() {
+fn not_uniform_is_reported_once_with_jgroups_member() {
     let mut c = group("B");
     c.start_java("J");
     c.run_for(5 * SECOND);
-    let first = cast(&mut c, "C");
+    let first = multicast(&mut c, "C");
     c.run_for(SECOND);
-    let second = cast(&mut c, "C");
+    let second = multicast(&mut c, "C");
     c.run_for(SECOND);
-    assert_eq!(seen(&c, "B"), [None, Some(first), Some(second)]);
+    assert_eq!(deliveries(&c, "B"), [None, Some(first), Some(second)]);
 }
 
 #[test]
-fn a_state_does_not_claim_what_still_waits_to_be_uniform() {
+fn state_does_not_cover_messages_awaiting_uniformity() {
     let mut c = group("ABCD");
     c.freeze("D");
-    let m = cast(&mut c, "C");
+    let m = multicast(&mut c, "C");
     c.run_for(SECOND);
     c.fetch_state("C", Some("B"), 10 * SECOND);
     c.run_for(SECOND);
-    assert!(c.history().facts.iter().any(|f| matches!(f.what, EventKind::StateTaken(_))));
+    assert!(c.history().facts.iter().any(|f| matches!(f.event, EventKind::StateTaken(_))));
     c.resume("D");
     c.run_for(SECOND);
     assert_eq!(c.contents("C"), Some(&[m][..]));
 }
 
 #[test]
-fn alone_among_members_of_jgroups_the_tail_of_a_sequencer_is_said_to_be_unknown() {
+fn sequencer_tail_is_unknown_with_only_jgroups_peers() {
     let mut c = Cluster::new(Settings::new(1, plan(false)));
     c.form(&["A", "B"]);
     c.start_java("J");
     c.run_for(5 * SECOND);
     c.crash("A");
     assert!(c.run_until(SECOND / 2, |c| c.view("B").is_some_and(|v| v.members.len() == 2)));
-    let mut facts = c.history().facts_of(c.life("B").expect("it runs"));
-    assert!(facts.any(|(_, f)| matches!(f.what, EventKind::Trace(Trace::FlushIncomplete { .. }))));
+    let mut facts = c.history().facts_of(c.incarnation("B").expect("member is running"));
+    assert!(facts.any(|(_, f)| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. }))));
 }

@@ -1,6 +1,9 @@
-//! Every way in which five members can be split in two, whole or in one direction, with a member that
-//! dies meanwhile: one view again within 15 s of the healing, never two primary views, and no oracle
-//! finds anything. Prints the table; `RGROUPS_WRITE_TABLE=1` writes it to docs/reference/partition-matrix.md.
+//! Every partition of five members into two sides, symmetric or one-way, optionally with a crash.
+//! The group must converge to one view within 15 s of healing, never have two primary views, and
+//! pass all oracles.
+//!
+//! By default every eleventh case runs. `RGROUPS_WHOLE_MATRIX=1` runs all cases and compares the
+//! result with `docs/reference/partition-matrix.md`; `RGROUPS_REWRITE=1` regenerates that page.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
@@ -13,42 +16,42 @@ use std::fmt::Write as _;
 
 const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
 const SECOND: Duration = Duration::from_secs(1);
-/// As the issue of a heal is promised where all members are ours.
-const HEALS_WITHIN: Duration = Duration::from_secs(15);
+/// The guaranteed convergence time after healing, for a group of rgroups members only.
+const CONVERGENCE_LIMIT: Duration = Duration::from_secs(15);
 
-/// What does not reach what.
+/// The direction in which packets are dropped.
 #[derive(Clone, Copy, PartialEq)]
 enum Cut {
     Both,
-    /// The smaller part is not heard.
+    /// Packets from the smaller side are dropped.
     FromSmaller,
-    /// The smaller part hears nothing.
+    /// Packets to the smaller side are dropped.
     ToSmaller,
 }
 
 impl Cut {
-    fn words(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Cut::Both => "both ways",
-            Cut::FromSmaller => "smaller part not heard",
-            Cut::ToSmaller => "smaller part deaf",
+            Cut::FromSmaller => "from smaller side",
+            Cut::ToSmaller => "to smaller side",
         }
     }
 }
 
-/// Who dies during the split.
+/// The side on which a member crashes during the partition.
 #[derive(Clone, Copy, PartialEq)]
-enum Death {
-    Nobody,
-    OfSmaller,
-    OfLarger,
+enum Crash {
+    None,
+    OnSmaller,
+    OnLarger,
 }
 
 struct Case {
     smaller: Vec<&'static str>,
     larger: Vec<&'static str>,
     cut: Cut,
-    death: Death,
+    crash: Crash,
 }
 
 fn cases() -> Vec<Case> {
@@ -63,14 +66,14 @@ fn cases() -> Vec<Case> {
             continue;
         }
         let kinds = [
-            (Cut::Both, Death::Nobody),
-            (Cut::Both, Death::OfSmaller),
-            (Cut::Both, Death::OfLarger),
-            (Cut::FromSmaller, Death::Nobody),
-            (Cut::ToSmaller, Death::Nobody),
+            (Cut::Both, Crash::None),
+            (Cut::Both, Crash::OnSmaller),
+            (Cut::Both, Crash::OnLarger),
+            (Cut::FromSmaller, Crash::None),
+            (Cut::ToSmaller, Crash::None),
         ];
-        for (cut, death) in kinds {
-            all.push(Case { smaller: smaller.clone(), larger: larger.clone(), cut, death });
+        for (cut, crash) in kinds {
+            all.push(Case { smaller: smaller.clone(), larger: larger.clone(), cut, crash });
         }
     }
     all
@@ -109,21 +112,23 @@ fn one_view(c: &Cluster, of: &[&str]) -> bool {
         && of.iter().all(|n| c.view(n) == first)
 }
 
-/// Whether the member takes its view for the primary one, by what it said last.
-fn takes_for_primary(c: &Cluster, name: &str) -> bool {
-    let life = c.life(name);
-    let said = c.history().facts.iter().rev().find_map(|f| match &f.what {
-        EventKind::Trace(Trace::Primary { primary_status, lasts, .. }) if f.life == life => {
+/// Returns whether the member considers its view primary, according to its latest trace event.
+fn considers_itself_primary(c: &Cluster, name: &str) -> bool {
+    let incarnation = c.incarnation(name);
+    let reported = c.history().facts.iter().rev().find_map(|f| match &f.event {
+        EventKind::Trace(Trace::Primary { primary_status, lasts, .. })
+            if f.incarnation == incarnation =>
+        {
             Some(*primary_status == PrimaryStatus::Yes && f.at + *lasts > c.now())
         }
         _ => None,
     });
-    life.is_some() && said == Some(true)
+    incarnation.is_some() && reported == Some(true)
 }
 
-/// Everybody sends for so long, something in every tenth of a second.
-fn talk(c: &mut Cluster, how_long: Duration) {
-    let until = c.now() + how_long;
+/// Makes every member multicast once every 100 ms for `duration`.
+fn run_traffic(c: &mut Cluster, duration: Duration) {
+    let until = c.now() + duration;
     while c.now() < until {
         for name in NAMES {
             let _ = c.send(name, &Outgoing::new(None, 1_000));
@@ -135,14 +140,14 @@ fn talk(c: &mut Cluster, how_long: Duration) {
 struct Row {
     primary: &'static str,
     views: usize,
-    healed: Duration,
-    found: Vec<String>,
+    convergence: Duration,
+    problems: Vec<String>,
 }
 
 fn run(case: &Case, udp: bool, seed: u64) -> Row {
     let mut c = Cluster::new(Settings { keep_lines: false, ..Settings::new(seed, plan(udp)) });
     c.form(&NAMES);
-    talk(&mut c, SECOND * 5);
+    run_traffic(&mut c, SECOND * 5);
     for (s, l) in case.smaller.iter().flat_map(|s| case.larger.iter().map(move |l| (s, l))) {
         if case.cut != Cut::ToSmaller {
             c.cut(s, l);
@@ -151,19 +156,19 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
             c.cut(l, s);
         }
     }
-    talk(&mut c, SECOND * 8);
-    let dies = match case.death {
-        Death::Nobody => None,
-        Death::OfSmaller => case.smaller.last(),
-        Death::OfLarger => case.larger.first(),
+    run_traffic(&mut c, SECOND * 8);
+    let victim = match case.crash {
+        Crash::None => None,
+        Crash::OnSmaller => case.smaller.last(),
+        Crash::OnLarger => case.larger.first(),
     };
-    if let Some(name) = dies {
+    if let Some(name) = victim {
         c.crash(name);
     }
-    talk(&mut c, SECOND * 12);
-    let yes = |part: &[&str]| part.iter().any(|n| takes_for_primary(&c, n));
+    run_traffic(&mut c, SECOND * 12);
+    let yes = |side: &[&str]| side.iter().any(|n| considers_itself_primary(&c, n));
     let primary = match (yes(&case.smaller), yes(&case.larger)) {
-        (true, true) => "one view",
+        (true, true) => "both",
         (true, false) => "smaller",
         (false, true) => "larger",
         (false, false) => "none",
@@ -171,91 +176,111 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
     c.note(EventKind::Phase(Phase::Healed));
     c.heal();
     let began = c.now();
-    let live: Vec<&str> = NAMES.into_iter().filter(|n| dies.is_none_or(|d| d != n)).collect();
-    let mut found = Vec::new();
+    let live: Vec<&str> = NAMES.into_iter().filter(|n| victim.is_none_or(|d| d != n)).collect();
+    let mut problems = Vec::new();
     if !c.run_until(SECOND * 60, |c| one_view(c, &live)) {
-        found.push("no common view within a minute".to_owned());
+        problems.push("no common view within a minute".to_owned());
     }
-    let healed = c.now().since(began);
-    // Late suspicions of the time before may still change it.
+    let convergence = c.now().since(began);
+    // Late suspicions from the time of the partition may still change the view.
     c.run_for(SECOND * 15);
     if !one_view(&c, &live) {
-        found.push("the common view did not last".to_owned());
+        problems.push("the common view did not last".to_owned());
     }
     c.note(EventKind::Phase(Phase::Converged));
-    talk(&mut c, SECOND * 2);
+    run_traffic(&mut c, SECOND * 2);
     c.run_for(SECOND * 5);
     c.note(EventKind::Phase(Phase::AtRest));
     c.sample();
-    if healed > HEALS_WITHIN {
-        found.push(format!("healed after {healed:?}"));
+    if convergence > CONVERGENCE_LIMIT {
+        problems.push(format!("converged after {convergence:?}"));
     }
-    let views = c.history().facts.iter().filter(|f| matches!(f.what, EventKind::View(_))).count();
-    found.extend(oracle::check_all(c.history(), &conditions()).iter().map(ToString::to_string));
-    Row { primary, views, healed, found }
+    let views = c.history().facts.iter().filter(|f| matches!(f.event, EventKind::View(_))).count();
+    problems.extend(oracle::check_all(c.history(), &conditions()).iter().map(ToString::to_string));
+    Row { primary, views, convergence, problems }
 }
 
-/// Only every so manieth case is run, each kind in its turn, unless the whole table is wanted.
-fn every() -> usize {
-    let whole = ["RGROUPS_WRITE_TABLE", "RGROUPS_WHOLE_MATRIX"];
-    if whole.iter().any(|v| std::env::var_os(v).is_some()) { 1 } else { 11 }
+/// Returns whether all cases run, which is needed to generate the page.
+fn whole_matrix() -> bool {
+    ["RGROUPS_REWRITE", "RGROUPS_WHOLE_MATRIX"].iter().any(|v| std::env::var_os(v).is_some())
 }
 
-/// The table of one transport, and what was wrong.
+/// Returns the step between the cases that run. A step of 11 cycles through all kinds of case.
+fn stride() -> usize {
+    if whole_matrix() { 1 } else { 11 }
+}
+
+/// Runs the cases for one transport. Returns the Markdown table and the failures.
 fn matrix(udp: bool) -> (String, Vec<String>) {
-    let (mut table, mut wrong) = (String::new(), Vec::new());
+    let (mut table, mut failures) = (String::new(), Vec::new());
     let transport = if udp { "UDP" } else { "TCP" };
     let _ =
-        writeln!(table, "| {transport}: split | cut | dies | primary | views | one view after |");
+        writeln!(table, "| {transport}: partition | cut | crash | primary | views | convergence |");
     let _ = writeln!(table, "|---|---|---|---|---|---|");
-    for (i, case) in cases().iter().enumerate().step_by(every()) {
+    for (i, case) in cases().iter().enumerate().step_by(stride()) {
         let row = run(case, udp, 100 + i as u64);
-        let dies = match case.death {
-            Death::Nobody => "nobody",
-            Death::OfSmaller => "one of the smaller",
-            Death::OfLarger => "one of the larger",
+        let victim = match case.crash {
+            Crash::None => "none",
+            Crash::OnSmaller => "smaller side",
+            Crash::OnLarger => "larger side",
         };
-        let split = format!("{} / {}", case.smaller.join(""), case.larger.join(""));
-        let (cut, primary, views) = (case.cut.words(), row.primary, row.views);
-        let seconds = row.healed.as_secs_f64();
-        let line = format!("| {split} | {cut} | {dies} | {primary} | {views} | {seconds:.1} s |");
-        wrong.extend(row.found.iter().map(|f| format!("{transport} {line} {f}")));
+        let partition = format!("{} / {}", case.smaller.join(""), case.larger.join(""));
+        let (cut, primary, views) = (case.cut.label(), row.primary, row.views);
+        let seconds = row.convergence.as_secs_f64();
+        let line =
+            format!("| {partition} | {cut} | {victim} | {primary} | {views} | {seconds:.1} s |");
+        failures.extend(row.problems.iter().map(|f| format!("{transport} {line} {f}")));
         let _ = writeln!(table, "{line}");
     }
-    (table, wrong)
+    (table, failures)
 }
 
 #[test]
-fn every_split_of_five_members_heals_with_one_primary_view_at_most() {
-    let (udp, mut wrong) = matrix(true);
+fn every_partition_heals_with_at_most_one_primary() {
+    let (udp, mut failures) = matrix(true);
     let (tcp, more) = matrix(false);
-    wrong.extend(more);
+    failures.extend(more);
     println!("{udp}\n{tcp}");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    if std::env::var_os("RGROUPS_WRITE_TABLE").is_some() {
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    if whole_matrix() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/partition-matrix.md");
         let text = format!("{INTRODUCTION}\n{udp}\n{tcp}");
-        std::fs::write(path, text).expect("docs is writable");
+        if std::env::var_os("RGROUPS_REWRITE").is_some() {
+            std::fs::write(path, text).expect("failed to write the page");
+        } else {
+            let page = std::fs::read_to_string(path).expect("failed to read the page");
+            assert!(page == text, "{path} is stale; run with RGROUPS_REWRITE=1");
+        }
     }
 }
 
-const INTRODUCTION: &str = "# Every split of five members
+const INTRODUCTION: &str = "# Partition matrix
 
-Written by `RGROUPS_WRITE_TABLE=1 cargo test --release -p rgroups-sim --test cluster partition_matrix::`, in the \
-simulator. Five
-members of the preset (failure detection after 5 s, PRIMARY with `keep_majority`) multicast all the time; \
-they are split
-for 20 s, a member dies after 8 s of them, the network heals. *primary* is the part that was primary at the end \
-of the split,
-*views* counts the views of all members, the last column is the time from the healing to one view at all of \
-them. The
-same test (in CI on every eleventh line) fails if that takes longer than 15 s, if two views are primary at a time, or if an oracle \
-finds anything.
+The outcome of every partition of five members into two sides, measured in the simulator. This page
+is generated; do not edit it. To regenerate it, run:
+
+```sh
+RGROUPS_REWRITE=1 cargo test --release -p rgroups-sim --test cluster partition_matrix::
+```
+
+The members run the UDP or TCP preset with a failure detection timeout of 5 s and PRIMARY with
+`keep_majority`, and multicast continuously. The partition lasts 20 s. In cases with a crash, a
+member crashes 8 s into the partition.
+
+- *cut*: the direction in which packets are dropped.
+- *crash*: the side on which a member crashes.
+- *primary*: the side that is primary at the end of the partition.
+- *views*: the number of view installations, summed over all members.
+- *convergence*: the time from the end of the partition until all members share one view.
+
+The test fails if convergence takes longer than 15 s, if two views are primary at the same time, or
+if an oracle reports a violation. By default, and in CI, it runs every eleventh case.
+`RGROUPS_WHOLE_MATRIX=1` runs all cases and also fails if this page is stale.
 ";
 
 #[test]
-fn there_are_fifteen_splits() {
+fn five_members_have_fifteen_partitions() {
     let cases = cases();
-    let whole = cases.iter().filter(|c| c.cut == Cut::Both && c.death == Death::Nobody);
+    let whole = cases.iter().filter(|c| c.cut == Cut::Both && c.crash == Crash::None);
     assert_eq!(whole.count(), 15);
 }

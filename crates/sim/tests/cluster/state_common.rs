@@ -1,4 +1,5 @@
-//! What the tests of state transfer have in common: groups whose applications keep every multicast.
+//! Helpers for the state transfer tests. The state of a simulated application is the list of all
+//! multicasts that it has received.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Uuid};
@@ -13,8 +14,8 @@ pub(crate) fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// Small credits, so that senders wait for slow receivers often; messages of half a megabyte take
-/// many rounds of credit.
+/// Returns a stack with little credit, so that senders often block on slow receivers. A message of
+/// half a megabyte needs many credit grants.
 pub(crate) fn plan() -> StackPlan {
     StackPlan::udp()
         .with("MFC", "max_credits", "50000")
@@ -23,7 +24,7 @@ pub(crate) fn plan() -> StackPlan {
         .with("FRAG2", "frag_size", "8000")
 }
 
-/// These members, which have one view.
+/// Starts `names` and runs until they share one view.
 pub(crate) fn cluster(seed: u64, names: &[&str], link: Link, plan: StackPlan) -> Cluster {
     let mut c = Cluster::new(Settings { link, ..Settings::new(seed, plan) });
     for name in names {
@@ -37,9 +38,9 @@ pub(crate) fn cluster(seed: u64, names: &[&str], link: Link, plan: StackPlan) ->
     c
 }
 
-/// Everybody sends for so long, small messages and some large ones.
-pub(crate) fn traffic(c: &mut Cluster, senders: &[&str], how_long: Duration) {
-    let end = c.now() + how_long;
+/// Makes `senders` multicast small messages and occasional large ones for `duration`.
+pub(crate) fn traffic(c: &mut Cluster, senders: &[&str], duration: Duration) {
+    let end = c.now() + duration;
     let mut n = 0usize;
     while c.now() < end {
         for s in senders {
@@ -51,10 +52,10 @@ pub(crate) fn traffic(c: &mut Cluster, senders: &[&str], how_long: Duration) {
     }
 }
 
-pub(crate) fn ends(c: &Cluster, name: &str) -> Vec<StateEnded> {
-    let life = c.life(name);
-    let mine = c.history().facts.iter().filter(|f| f.life == life);
-    mine.filter_map(|f| match &f.what {
+pub(crate) fn fetch_results(c: &Cluster, name: &str) -> Vec<StateEnded> {
+    let incarnation = c.incarnation(name);
+    let mine = c.history().facts.iter().filter(|f| f.incarnation == incarnation);
+    mine.filter_map(|f| match &f.event {
         EventKind::StateFetched(_, e) => Some(e.clone()),
         _ => None,
     })
@@ -62,19 +63,19 @@ pub(crate) fn ends(c: &Cluster, name: &str) -> Vec<StateEnded> {
 }
 
 pub(crate) fn id(c: &Cluster, name: &str) -> Uuid {
-    c.history().id(c.life(name).expect("it runs"))
+    c.history().id(c.incarnation(name).expect("member is running"))
 }
 
-/// What a member knows of each sender, in order.
+/// Returns the messages in the state of `name`, grouped by sender, in order.
 pub(crate) fn by_sender(c: &Cluster, name: &str) -> BTreeMap<usize, Vec<u32>> {
     let mut known: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
-    for m in c.contents(name).expect("it runs") {
+    for m in c.contents(name).expect("member is running") {
         known.entry(c.history().message(*m).sender.0).or_default().push(m.0);
     }
     known
 }
 
-pub(crate) fn all_know_the_same(c: &mut Cluster, names: &[&str]) {
+pub(crate) fn assert_states_converge(c: &mut Cluster, names: &[&str]) {
     let same = |c: &Cluster| {
         let first = by_sender(c, names[0]);
         !first.is_empty() && names[1..].iter().all(|n| by_sender(c, n) == first)
@@ -87,8 +88,8 @@ pub(crate) fn all_know_the_same(c: &mut Cluster, names: &[&str]) {
             eprintln!("{n}: {counts:?}");
         }
     }
-    assert!(settled, "they do not know the same");
+    assert!(settled, "the members' states differ");
     for known in by_sender(c, names[0]).values() {
-        assert!(known.windows(2).all(|w| w[0] < w[1]), "once each and in order");
+        assert!(known.windows(2).all(|w| w[0] < w[1]), "each message appears once, in order");
     }
 }

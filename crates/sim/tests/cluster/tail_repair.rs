@@ -1,14 +1,16 @@
-//! S0-21: a sender is killed at a random point of a burst while the network loses messages. All survivors
-//! deliver the same of what it sent, and know it. 3 to 50 members, many seeds.
+//! Randomized tests of tail repair (S0-21), with 3 to 50 members. A sender crashes at a random
+//! point of a burst on a lossy network. All survivors must deliver the same messages from it, and
+//! none may report an incomplete flush.
 //!
-//! All of it, in half an hour on one processor (of which `know_it` takes 16 minutes):
+//! The full run takes half an hour on one core, of which
+//! `survivors_agree_on_tail_of_crashed_sender` takes 16 minutes:
 //!
 //! ```text
 //! RGROUPS_TAIL_SEEDS=10000 cargo test --profile swarm -p rgroups-sim --test cluster tail_repair:: -- --nocapture
 //! ```
 //!
-//! `RGROUPS_TAIL_FIRST` is the first seed, to go on from. What happened in a seed that fails is printed if it
-//! is the only one (`RGROUPS_TAIL_SEEDS=1`).
+//! `RGROUPS_TAIL_FIRST` sets the first seed. With `RGROUPS_TAIL_SEEDS=1`, a failing seed prints its
+//! transcript.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};
@@ -20,17 +22,17 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration as RealTime, Instant};
 
-fn number(variable: &str) -> Option<u64> {
+fn env_u64(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().and_then(|s| s.parse().ok())
 }
 
-/// The seeds that a case runs; `unless_told` of them, but with `RGROUPS_TAIL_SEEDS`.
-fn seeds(unless_told: u64) -> Range<u64> {
-    let first = number("RGROUPS_TAIL_FIRST").unwrap_or(0);
-    first..first + number("RGROUPS_TAIL_SEEDS").unwrap_or(unless_told)
+/// Returns the seeds to run: `default_count` of them, unless `RGROUPS_TAIL_SEEDS` is set.
+fn seeds(default_count: u64) -> Range<u64> {
+    let first = env_u64("RGROUPS_TAIL_FIRST").unwrap_or(0);
+    first..first + env_u64("RGROUPS_TAIL_SEEDS").unwrap_or(default_count)
 }
 
-/// How many members: 3 to 50, half of the groups smaller than 12.
+/// Draws a group size from 3 to 50, such that half of the groups have fewer than 12 members.
 fn members(rng: &mut Rng) -> usize {
     let drawn = rng.below(1000) as f64 / 1000.0;
     (3.0 * (50.4_f64 / 3.0).powf(drawn)) as usize
@@ -38,25 +40,26 @@ fn members(rng: &mut Rng) -> usize {
 
 struct Outcome {
     members: usize,
-    /// How often somebody said that it does not know whether all have the same.
-    unknown: usize,
-    /// Messages that a survivor got from another one.
+    /// Number of `FlushIncomplete` events, with which a member reports that the survivors may
+    /// differ.
+    incomplete: usize,
+    /// Whether a survivor received tail messages from another survivor.
     repaired: bool,
 }
 
-/// A group in one view; one member sends a burst over a network that loses messages and is killed
-/// within it, with some of `more` at a random moment after it.
+/// Forms a group and crashes one member during a burst that it sends over a lossy network. Then
+/// crashes `more` other members at random times.
 fn run(seed: u64, more: usize) -> Outcome {
     let mut rng = Rng::new(seed);
     let members = members(&mut rng).max(3 + more);
     let names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
     let settings = Settings::new(seed, StackPlan::udp());
-    let keep_lines = number("RGROUPS_TAIL_SEEDS") == Some(1);
+    let keep_lines = env_u64("RGROUPS_TAIL_SEEDS") == Some(1);
     let mut cluster = Cluster::new(Settings { sampling: None, keep_lines, ..settings });
     cluster.form(&names);
     let victim = &names[rng.below(members as u64) as usize];
-    let its_life = cluster.life(victim).expect("it runs");
-    let identity = cluster.history().id(its_life);
+    let victim_incarnation = cluster.incarnation(victim).expect("member is running");
+    let identity = cluster.history().id(victim_incarnation);
     let loss = rng.below(400) as f64 / 1000.0;
     cluster.set_links(Link { loss, ..Link::lan() });
     let killed_after = 1 + rng.below(40);
@@ -67,42 +70,45 @@ fn run(seed: u64, more: usize) -> Outcome {
     cluster.crash(victim);
     for _ in 0..more {
         cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(30)));
-        let living: Vec<&String> = names.iter().filter(|n| cluster.life(n).is_some()).collect();
+        let living: Vec<&String> =
+            names.iter().filter(|n| cluster.incarnation(n).is_some()).collect();
         let next = living[rng.below(living.len() as u64) as usize].clone();
         cluster.crash(&next);
     }
     cluster.set_links(Link { loss: 0.05, ..Link::lan() });
-    let left: Vec<&String> = names.iter().filter(|n| cluster.life(n).is_some()).collect();
-    let together =
-        |c: &Cluster| left.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == left.len()));
-    assert!(cluster.run_until(Duration::from_secs(90), together), "seed {seed}: one view");
+    let survivors: Vec<&String> =
+        names.iter().filter(|n| cluster.incarnation(n).is_some()).collect();
+    let converged = |c: &Cluster| {
+        survivors.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == survivors.len()))
+    };
+    assert!(cluster.run_until(Duration::from_secs(90), converged), "seed {seed}: one view");
     cluster.run_for(Duration::from_secs(2));
     let h = cluster.history();
-    let broken = tails::check(h);
-    if !broken.is_empty() {
+    let violations = tails::check(h);
+    if !violations.is_empty() {
         cluster.transcript().lines().iter().for_each(|l| println!("{l}"));
     }
-    assert!(broken.is_empty(), "seed {seed}: {broken:?}");
-    let unknown = h
+    assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+    let incomplete = h
         .facts
         .iter()
-        .filter(|f| matches!(f.what, EventKind::Trace(Trace::FlushIncomplete { .. })));
-    let unknown = unknown.count();
+        .filter(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })));
+    let incomplete = incomplete.count();
     let delivered = |name: &str| -> BTreeSet<MessageId> {
-        let life = cluster.life(name).expect("it survives");
-        let of_the_victim = h.facts_of(life).filter_map(|(_, f)| match f.what {
+        let incarnation = cluster.incarnation(name).expect("survivor is running");
+        let from_victim = h.facts_of(incarnation).filter_map(|(_, f)| match f.event {
             EventKind::Delivered { message, from, .. } if from == identity => Some(message),
             _ => None,
         });
-        of_the_victim.collect()
+        from_victim.collect()
     };
-    let first = delivered(left[0]);
-    if unknown == 0 {
-        for n in &left {
-            assert_eq!(delivered(n), first, "seed {seed}: {n} has the same as {}", left[0]);
+    let first = delivered(survivors[0]);
+    if incomplete == 0 {
+        for n in &survivors {
+            assert_eq!(delivered(n), first, "seed {seed}: {n} differs from {}", survivors[0]);
         }
     }
-    let repaired = left.iter().filter_map(|n| cluster.node(n)).any(|node| {
+    let repaired = survivors.iter().filter_map(|n| cluster.node(n)).any(|node| {
         let mut moved = 0;
         node.stack().inspect(&mut |_, name, value| {
             if name == "tail_messages_pushed" || name == "tail_messages_fetched" {
@@ -111,25 +117,25 @@ fn run(seed: u64, more: usize) -> Outcome {
         });
         moved > 0
     });
-    Outcome { members, unknown, repaired }
+    Outcome { members, incomplete, repaired }
 }
 
-/// Runs all seeds, tells how far it is, and how many of them had something to repair.
+/// Runs all seeds and prints progress. Returns the number of seeds in which a tail was repaired.
 fn run_all(seeds: Range<u64>, more: usize, each: impl Fn(u64, &Outcome)) -> u64 {
-    let (mut repaired, mut unknown, mut largest) = (0, 0, 0);
+    let (mut repaired, mut incomplete, mut largest) = (0, 0, 0);
     let began = Instant::now();
-    let mut told = began;
+    let mut last_progress = began;
     for seed in seeds.clone() {
         let outcome = run(seed, more);
         each(seed, &outcome);
         repaired += u64::from(outcome.repaired);
-        unknown += u64::from(outcome.unknown > 0);
+        incomplete += u64::from(outcome.incomplete > 0);
         largest = largest.max(outcome.members);
-        if told.elapsed() > RealTime::from_secs(10) || seed + 1 == seeds.end {
-            told = Instant::now();
+        if last_progress.elapsed() > RealTime::from_secs(10) || seed + 1 == seeds.end {
+            last_progress = Instant::now();
             println!(
-                "{} more die: {} of {} seeds, up to {largest} members, {repaired} repaired, \
-                 {unknown} without certainty, {:.0} s",
+                "{} further crashes: {} of {} seeds, up to {largest} members, {repaired} repaired, \
+                 {incomplete} incomplete, {:.0} s",
                 more,
                 seed + 1 - seeds.start,
                 seeds.end - seeds.start,
@@ -141,16 +147,16 @@ fn run_all(seeds: Range<u64>, more: usize, each: impl Fn(u64, &Outcome)) -> u64 
 }
 
 #[test]
-fn survivors_of_a_killed_sender_agree_and_know_it() {
+fn survivors_agree_on_tail_of_crashed_sender() {
     let seeds = seeds(40);
     let repaired = run_all(seeds.clone(), 0, |seed, outcome| {
-        assert_eq!(outcome.unknown, 0, "seed {seed}: nobody else was gone");
+        assert_eq!(outcome.incomplete, 0, "seed {seed}: incomplete flush after a single crash");
     });
-    assert!(repaired * 4 > seeds.end - seeds.start, "only {repaired} had something to repair");
+    assert!(repaired * 4 > seeds.end - seeds.start, "only {repaired} seeds needed a repair");
 }
 
 #[test]
-fn survivors_agree_when_holders_and_deciders_die_as_well() {
+fn survivors_agree_when_holders_and_deciders_crash() {
     for more in [1, 2] {
         let seeds = seeds(40);
         let half = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(2);
@@ -158,9 +164,9 @@ fn survivors_agree_when_holders_and_deciders_die_as_well() {
     }
 }
 
-/// The coordinator excludes one, its view reaches M4 only, and it dies with the next in line: M3 comes
-/// after them, and has never heard of that view.
+/// The coordinator excludes a member, its view reaches only M4, and it crashes together with its
+/// successor. The next coordinator, M3, has never received that view.
 #[test]
-fn a_successor_that_missed_a_view_is_followed_by_those_who_have_it() {
+fn members_follow_successor_that_missed_a_view() {
     assert_eq!(run(2753, 2).members, 5);
 }

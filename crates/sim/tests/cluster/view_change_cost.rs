@@ -1,5 +1,6 @@
-//! What a change of the view costs, without and with view synchrony: the table of the simulator in
-//! docs/internals/view-change-cost.md, of which the small groups are compared here. To measure all of them anew:
+//! Measures the cost of a view change, with and without view synchrony, for the simulator table in
+//! `docs/internals/view-change-cost.md`. By default only the small groups are measured and compared
+//! with the table. To measure all sizes and regenerate the table, run:
 //!
 //! ```text
 //! RGROUPS_REWRITE=1 cargo test --profile swarm -p rgroups-sim --test cluster view_change_cost::
@@ -17,13 +18,13 @@ use std::sync::Arc;
 
 const SMALL: [usize; 2] = [3, 10];
 const LARGE: [usize; 2] = [50, 200];
-/// The table is between these.
+/// The markers that enclose the generated table.
 const BEGIN: &str = "<!-- simulator -->\n";
 const END: &str = "<!-- end -->";
-/// How long acknowledgements and the like are counted after the last installation.
+/// How long traffic, such as acknowledgements, is still counted after the last installation.
 const AFTERWARDS: Duration = Duration::from_secs(1);
 
-/// What changes the view.
+/// The cause of the view change.
 #[derive(Clone, Copy)]
 enum Change {
     Join,
@@ -36,22 +37,23 @@ impl Change {
         [(Change::Join, "join"), (Change::Leave, "leave"), (Change::Crash, "crash")];
 }
 
-/// A line of the table.
+/// A row of the table.
 #[derive(Debug)]
 struct Row {
-    /// Members, change and kind of view.
-    what: [String; 3],
-    /// From the moment at which the coordinator accepts the view until all have installed it, in ms.
+    /// Group size, cause of the change and kind of view.
+    key: [String; 3],
+    /// Time from the coordinator's acceptance of the view until all members have installed it, in
+    /// ms.
     installed: f64,
     messages: f64,
     bytes: f64,
-    /// The longest that a member held back its multicasts, in ms.
+    /// Longest time for which a member held back its multicasts, in ms.
     held: f64,
 }
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [members, change, views] = &self.what;
+        let [members, change, views] = &self.key;
         let Row { installed, messages, bytes, held, .. } = self;
         write!(
             f,
@@ -68,7 +70,7 @@ impl Row {
         };
         let number = |s: &str| s.parse::<f64>().ok();
         Some(Self {
-            what: [members, change, views].map(str::to_owned),
+            key: [members, change, views].map(str::to_owned),
             installed: number(installed)?,
             messages: number(messages)?,
             bytes: number(bytes)?,
@@ -76,14 +78,14 @@ impl Row {
         })
     }
 
-    /// Whether this is still what the other one says, but for a tenth.
-    fn is_like(&self, other: &Row) -> bool {
-        let like = |a: f64, b: f64, unit: f64| (a - b).abs() <= unit.max(b * 0.1);
-        self.what == other.what
-            && like(self.installed, other.installed, 0.2)
-            && like(self.messages, other.messages, 3.0)
-            && like(self.bytes, other.bytes, 200.0)
-            && like(self.held, other.held, 0.2)
+    /// Returns whether the two rows agree within 10%, or within a small absolute tolerance.
+    fn is_close_to(&self, other: &Row) -> bool {
+        let close = |a: f64, b: f64, tolerance: f64| (a - b).abs() <= tolerance.max(b * 0.1);
+        self.key == other.key
+            && close(self.installed, other.installed, 0.2)
+            && close(self.messages, other.messages, 3.0)
+            && close(self.bytes, other.bytes, 200.0)
+            && close(self.held, other.held, 0.2)
     }
 }
 
@@ -91,10 +93,10 @@ fn millis(d: Duration) -> f64 {
     d.as_nanos() as f64 / 1e6
 }
 
-/// A group on links of 1 ms, in which nobody sends, and one change of its view.
-fn measure(members: usize, change: (Change, &str), together: bool) -> Row {
+/// Measures one view change in an idle group on links with a delay of 1 ms.
+fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
     let plan = StackPlan::udp();
-    let plan = if together { plan.with("GMS", "view_synchrony", "true") } else { plan };
+    let plan = if synchronous { plan.with("GMS", "view_synchrony", "true") } else { plan };
     let link = Link { delay: Duration::from_millis(1), jitter: Duration::ZERO, ..Link::lan() };
     let settings = Settings { link, sampling: None, keep_lines: false, ..Settings::new(5, plan) };
     let mut c = Cluster::new(settings);
@@ -102,7 +104,7 @@ fn measure(members: usize, change: (Change, &str), together: bool) -> Row {
     c.start(&names[0]);
     c.run_for(Duration::from_secs(5));
     names[1..].iter().for_each(|n| c.start(n));
-    until_all_have(&mut c, members);
+    await_common_view(&mut c, members);
     c.run_for(Duration::from_secs(5));
 
     c.count_traffic();
@@ -122,13 +124,13 @@ fn measure(members: usize, change: (Change, &str), together: bool) -> Row {
             members - 1
         }
     };
-    let view = until_all_have(&mut c, expected);
+    let view = await_common_view(&mut c, expected);
     c.run_for(AFTERWARDS);
     let traffic = c.count_traffic();
-    let made =
+    let is_counted =
         |kind: &str| ["GMS", "STABLE", "NAKACK2", "UNICAST3"].iter().any(|p| kind.starts_with(p));
     let (mut messages, mut bytes) = (0, 0);
-    for (_, amount) in traffic.kinds().filter(|(kind, _)| made(kind)) {
+    for (_, amount) in traffic.kinds().filter(|(kind, _)| is_counted(kind)) {
         messages += amount.messages;
         bytes += amount.bytes;
     }
@@ -137,28 +139,34 @@ fn measure(members: usize, change: (Change, &str), together: bool) -> Row {
     let mut frozen: Vec<(Incarnation, Time)> = Vec::new();
     let mut installed: Vec<(Incarnation, Time)> = Vec::new();
     for f in facts {
-        match (&f.what, f.life) {
-            (EventKind::Trace(Trace::TailRepair { view: v, step: "frozen" }), Some(life))
-                if *v == view.id =>
-            {
-                frozen.push((life, f.at));
+        match (&f.event, f.incarnation) {
+            (
+                EventKind::Trace(Trace::TailRepair { view: v, step: "frozen" }),
+                Some(incarnation),
+            ) if *v == view.id => {
+                frozen.push((incarnation, f.at));
             }
-            (EventKind::View(v), Some(life)) if v.id == view.id => installed.push((life, f.at)),
+            (EventKind::View(v), Some(incarnation)) if v.id == view.id => {
+                installed.push((incarnation, f.at))
+            }
             _ => {}
         }
     }
-    let coordinator = c.life(&names[0]).expect("it runs");
-    let of = |list: &[(Incarnation, Time)], life| {
-        list.iter().find(|(l, _)| *l == life).map(|(_, at)| *at)
+    let coordinator = c.incarnation(&names[0]).expect("the coordinator is running");
+    let of = |list: &[(Incarnation, Time)], incarnation| {
+        list.iter().find(|(l, _)| *l == incarnation).map(|(_, at)| *at)
     };
-    let accepted =
-        of(&frozen, coordinator).or(of(&installed, coordinator)).expect("it has the view");
-    let last = installed.iter().map(|(_, at)| *at).max().expect("all have it");
-    let hold = |(life, at): &(Incarnation, Time)| of(&installed, *life).map(|i| i.since(*at));
-    let held = frozen.iter().filter_map(hold).max().filter(|_| together).unwrap_or_default();
-    let views = if together { "together" } else { "plain" };
+    let accepted = of(&frozen, coordinator)
+        .or(of(&installed, coordinator))
+        .expect("the coordinator has the view");
+    let last = installed.iter().map(|(_, at)| *at).max().expect("the view was installed");
+    let hold = |(incarnation, at): &(Incarnation, Time)| {
+        of(&installed, *incarnation).map(|i| i.since(*at))
+    };
+    let held = frozen.iter().filter_map(hold).max().filter(|_| synchronous).unwrap_or_default();
+    let views = if synchronous { "synchronous" } else { "plain" };
     Row {
-        what: [members.to_string(), name.to_owned(), views.to_owned()],
+        key: [members.to_string(), name.to_owned(), views.to_owned()],
         installed: millis(last.since(accepted)),
         messages: messages as f64,
         bytes: bytes as f64,
@@ -166,25 +174,25 @@ fn measure(members: usize, change: (Change, &str), together: bool) -> Row {
     }
 }
 
-/// Runs until all who run have one view of so many members.
-fn until_all_have(c: &mut Cluster, members: usize) -> Arc<View> {
+/// Runs until all running members share one view of size `members`.
+fn await_common_view(c: &mut Cluster, members: usize) -> Arc<View> {
     let one = |c: &Cluster| {
         let mut first = None;
         c.views().all(|v| {
             v.is_some_and(|v| v.members.len() == members && *first.get_or_insert(v.id) == v.id)
         })
     };
-    assert!(c.run_until(Duration::from_secs(120), one), "a view of {members}");
+    assert!(c.run_until(Duration::from_secs(120), one), "no common view of {members} members");
     let view = c.views().flatten().next().map(Arc::clone);
-    view.expect("somebody runs")
+    view.expect("a member is running")
 }
 
 fn rows(sizes: &[usize]) -> Vec<Row> {
     let mut rows = Vec::new();
     for members in sizes {
         for change in Change::ALL {
-            for together in [false, true] {
-                rows.push(measure(*members, change, together));
+            for synchronous in [false, true] {
+                rows.push(measure(*members, change, synchronous));
             }
         }
     }
@@ -192,12 +200,12 @@ fn rows(sizes: &[usize]) -> Vec<Row> {
 }
 
 #[test]
-fn the_table_of_what_changes_of_the_view_cost_is_up_to_date() {
+fn view_change_cost_table_is_up_to_date() {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/view-change-cost.md");
-    let page = std::fs::read_to_string(&path).expect("the page is there");
-    let (before, rest) = page.split_once(BEGIN).expect("the table begins");
-    let (table, after) = rest.split_once(END).expect("the table ends");
+    let page = std::fs::read_to_string(&path).expect("failed to read the page");
+    let (before, rest) = page.split_once(BEGIN).expect("the page has a begin marker");
+    let (table, after) = rest.split_once(END).expect("the page has an end marker");
     if std::env::var_os("RGROUPS_REWRITE").is_some() {
         let mut text = String::from(
             "| members | change | views | installed everywhere (ms) | messages | bytes | sends held (ms) |\n\
@@ -207,19 +215,20 @@ fn the_table_of_what_changes_of_the_view_cost_is_up_to_date() {
             println!("{row}");
             text += &format!("{row}\n");
         }
-        std::fs::write(&path, format!("{before}{BEGIN}{text}{END}{after}")).expect("written");
+        std::fs::write(&path, format!("{before}{BEGIN}{text}{END}{after}"))
+            .expect("failed to write the page");
         return;
     }
     let written: Vec<Row> = table.lines().filter_map(Row::read).collect();
-    assert_eq!(written.len(), (SMALL.len() + LARGE.len()) * 6, "lines of the table");
-    let wrong: Vec<String> = rows(&SMALL)
+    assert_eq!(written.len(), (SMALL.len() + LARGE.len()) * 6, "number of table rows");
+    let stale: Vec<String> = rows(&SMALL)
         .iter()
-        .filter(|row| !written.iter().any(|w| row.is_like(w)))
+        .filter(|row| !written.iter().any(|w| row.is_close_to(w)))
         .map(Row::to_string)
         .collect();
     assert!(
-        wrong.is_empty(),
-        "the page says otherwise (see the top of this file):\n{}",
-        wrong.join("\n")
+        stale.is_empty(),
+        "the table is stale; run with RGROUPS_REWRITE=1. Measured:\n{}",
+        stale.join("\n")
     );
 }

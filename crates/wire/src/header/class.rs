@@ -4,7 +4,7 @@ macro_rules! classes {
     ($($name:ident = $n:literal $class:literal),* $(,)?) => {
         $(#[doc = concat!("`", $class, "`")] pub const $name: i16 = $n;)*
 
-        /// The magic id and JGroups name of every supported header class, sorted by magic id.
+        /// The magic id and class name of every supported header class, sorted by magic id.
         pub const ALL: &[(i16, &str)] = &[$(($n, $class)),*];
     };
 }
@@ -46,4 +46,5 @@ classes! {
     NAKACK4 = 99 "NakAckHeader",
     UNICAST4 = 100 "UnicastHeader",
     INFO = 101 "InfoHeader",
+    CUSTOM = 21063 "CustomHeader",
 }

@@ -1,7 +1,8 @@
 //! Headers of protocols that are defined outside rgroups.
 //!
-//! All of them share the magic id [`MAGIC`] and carry a length, so a member or tool that does not
-//! know the protocol can still read the rest of the packet.
+//! All of them share the magic id 0x5247 ("RG", in the range that JGroups leaves to applications)
+//! and carry a length, so a member or tool that does not know the protocol can still read the rest
+//! of the packet.
 //!
 //! | bytes | field |
 //! |-------|-------|
@@ -11,9 +12,6 @@
 use crate::{Decode, DecodeErrorKind, Decoded, Encode, Header, Headers, ProtId, Reader, Writer};
 use alloc::boxed::Box;
 use bytes::Bytes;
-
-/// The magic id of custom headers: "RG", in the range that JGroups leaves to applications.
-pub(super) const MAGIC: i16 = 0x5247;
 
 /// The header of a custom protocol, with its codec.
 pub trait CustomHeader: Encode + Decode {
@@ -56,7 +54,11 @@ mod tests {
     const VECTOR: [u8; 8] = [0x52, 0x47, 0, 0, 0, 2, 0xab, 0xcd];
 
     fn read(bytes: &'static [u8]) -> Decoded<Header> {
-        Header::decode(ProtId(900), MAGIC, &mut Reader::new(Bytes::from_static(bytes)))
+        Header::decode(
+            ProtId(900),
+            crate::header::class::CUSTOM,
+            &mut Reader::new(Bytes::from_static(bytes)),
+        )
     }
 
     #[test]

@@ -177,7 +177,7 @@ impl Header {
             Header::NakAck(_) => class::NAKACK4,
             Header::Unicast(_) => class::UNICAST4,
             Header::Info(_) => class::INFO,
-            Header::Custom(_) => custom::MAGIC,
+            Header::Custom(_) => class::CUSTOM,
         }
     }
 
@@ -266,7 +266,7 @@ impl Header {
             class::FRAG3 => Header::Frag3(Box::new(Decode::decode(r)?)),
             class::FD_SOCK2 => Header::FdSock2(Box::new(Decode::decode(r)?)),
             class::BATCH2 => Header::Batch2,
-            custom::MAGIC => Header::Custom(custom::decode(r)?),
+            class::CUSTOM => Header::Custom(custom::decode(r)?),
             n => return Err(r.error(field, DecodeErrorKind::UnknownHeader(n))),
         })
     }

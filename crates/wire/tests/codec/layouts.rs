@@ -31,11 +31,12 @@ fn vector_headers_match_their_layouts() {
             assert_layout_consumes(&v.name, r.rest(), &mut seen);
         }
     }
-    // The two measurement headers have no test vector.
-    for header in [Header::Perf(7), Header::RoundTrip(Box::new([1; 8]))] {
+    // The two measurement headers and the custom header have no JGroups test vector.
+    let custom = Header::Custom(Box::new(Bytes::from_static(b"body")));
+    for header in [Header::Perf(7), Header::RoundTrip(Box::new([1; 8])), custom] {
         let mut bytes = BytesMut::new();
         header.encode(ProtId::UDP, &mut bytes);
-        assert_layout_consumes("measurement", bytes.freeze(), &mut seen);
+        assert_layout_consumes("constructed", bytes.freeze(), &mut seen);
     }
     let without: Vec<&str> =
         class::ALL.iter().filter(|(m, _)| !seen.contains(m)).map(|(_, name)| *name).collect();

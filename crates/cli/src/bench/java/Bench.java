@@ -35,18 +35,19 @@ import org.jgroups.stack.ProtocolStack;
 import org.jgroups.util.NameCache;
 
 /**
- * A JGroups member that takes part in the rounds of {@code rgroups bench}: the same load, the same
- * orders on standard input, the same reports on standard output as {@code member.rs}. Started as
- * {@code java -cp JGROUPS Bench.java CONFIG INDEX NODES CLUSTER PORT [SEQUENCER]}; a port of 0 is any. The property
- * {@code bench.role} names the process of ours that it stands in for.
+ * A JGroups worker for {@code rgroups bench}. It runs the same workload as {@code member.rs}, reads the
+ * same instructions from standard input and writes the same reports to standard output.
+ *
+ * <p>Usage: {@code java -cp JGROUPS Bench.java CONFIG INDEX NODES CLUSTER PORT [SEQUENCER]}. Port 0
+ * leaves the port to the stack file. The property {@code bench.role} names the rgroups worker role to play.
  */
 public class Bench implements Receiver {
-    /** A message begins with kind, round and number, and for one in so many with the time it was sent. */
+    /** Messages start with a flag, the round and a sequence number; every 64th also has its send time. */
     private static final int STAMP_EVERY = 64;
     private static final long LAST = 1L << 63;
     private static final long NUMBER = (1L << 48) - 1;
 
-    /** What has been received of one sender. One thread at a time delivers its messages. */
+    /** The receive state for one sender, whose messages are delivered by one thread at a time. */
     private static final class Stream {
         volatile long next, bytes;
         volatile boolean over;
@@ -55,8 +56,8 @@ public class Bench implements Receiver {
 
     private final int nodes;
     private final Map<Integer, Stream[]> rounds = new ConcurrentHashMap<>();
-    private final Map<Address, Integer> places = new ConcurrentHashMap<>();
-    private volatile String wrong;
+    private final Map<Address, Integer> indices = new ConcurrentHashMap<>();
+    private volatile String failure;
 
     private Bench(int nodes) {
         this.nodes = nodes;
@@ -72,8 +73,8 @@ public class Bench implements Receiver {
         });
     }
 
-    private int place(Address member) {
-        return places.computeIfAbsent(member, m -> Integer.parseInt(NameCache.get(m).substring(1)));
+    private int indexOf(Address member) {
+        return indices.computeIfAbsent(member, m -> Integer.parseInt(NameCache.get(m).substring(1)));
     }
 
     @Override
@@ -81,9 +82,9 @@ public class Bench implements Receiver {
         ByteBuffer head = ByteBuffer.wrap(message.getArray(), message.getOffset(), message.getLength());
         long first = head.getLong();
         long sent = head.getLong();
-        Stream stream = round((int) ((first & ~LAST) >>> 48))[place(message.getSrc())];
+        Stream stream = round((int) ((first & ~LAST) >>> 48))[indexOf(message.getSrc())];
         if ((first & NUMBER) != stream.next || stream.over) {
-            wrong = "message " + (first & NUMBER) + " instead of " + stream.next;
+            failure = "message " + (first & NUMBER) + " instead of " + stream.next;
         }
         if ((first & LAST) != 0) {
             stream.over = true;
@@ -98,7 +99,7 @@ public class Bench implements Receiver {
         }
     }
 
-    /** Nanoseconds of the clock that all processes of the machine share. */
+    /** Returns the system time in nanoseconds, which is comparable across processes on this machine. */
     private static long clock() {
         Instant now = Instant.now();
         return now.getEpochSecond() * 1_000_000_000L + now.getNano();
@@ -116,7 +117,7 @@ public class Bench implements Receiver {
             transport.setPortRange(nodes);
         }
         if (args.length > 5) {
-            // Above flow control it stands still under this load, when the first credit is used up.
+            // Above flow control, SEQUENCER stalls under this load once the initial credit is exhausted.
             channel.getProtocolStack()
                     .insertProtocol(new SEQUENCER(), ProtocolStack.Position.ABOVE, GMS.class);
         }
@@ -129,39 +130,39 @@ public class Bench implements Receiver {
         }
         long began = System.nanoTime();
         channel.connect(args[3]);
-        say("{\"is\":\"joined\",\"took_us\":" + (System.nanoTime() - began) / 1000 + "}");
+        sendReport("{\"is\":\"joined\",\"took_us\":" + (System.nanoTime() - began) / 1000 + "}");
         while (channel.getView().size() < nodes
                 || channel.getView().getMembers().stream().anyMatch(m -> NameCache.get(m) == null)) {
             Thread.sleep(10);
         }
         List<Address> members = new ArrayList<>(channel.getView().getMembers());
-        members.sort(Comparator.comparing(bench::place));
-        say("{\"is\":\"ready\",\"at\":null}");
-        BufferedReader orders = new BufferedReader(new InputStreamReader(System.in));
-        for (String order; (order = orders.readLine()) != null; ) {
+        members.sort(Comparator.comparing(bench::indexOf));
+        sendReport("{\"is\":\"ready\",\"at\":null}");
+        BufferedReader instructions = new BufferedReader(new InputStreamReader(System.in));
+        for (String instruction; (instruction = instructions.readLine()) != null; ) {
             try {
-                say(caller != null ? caller.takePart(members, index, order)
-                        : invoker != null ? invoker.takePart(members, index, order)
-                        : bench.takePart(channel, index, order));
+                sendReport(caller != null ? caller.runRound(members, index, instruction)
+                        : invoker != null ? invoker.runRound(members, index, instruction)
+                        : bench.runRound(channel, index, instruction));
             } catch (Exception e) {
-                say("{\"is\":\"failed\",\"reason\":\"" + e.toString().replaceAll("[^\\w .:]", " ") + "\"}");
+                sendReport("{\"is\":\"failed\",\"reason\":\"" + e.toString().replaceAll("[^\\w .:]", " ") + "\"}");
             }
         }
         System.exit(0);
     }
 
-    /** As {@code watcher.rs}. */
+    /** The equivalent of {@code watcher.rs}. */
     private static final class Watcher implements Receiver {
         @Override
         public void viewAccepted(View view) {
-            say("{\"is\":\"view\",\"members\":" + view.size() + ",\"at\":" + clock() + "}");
+            sendReport("{\"is\":\"view\",\"members\":" + view.size() + ",\"at\":" + clock() + "}");
         }
     }
 
-    /** As {@code caller.rs}. RSVP of JGroups has one level here: after delivery. */
+    /** The equivalent of {@code caller.rs}. JGroups' RSVP has one level here: after delivery. */
     private static final class Caller implements Receiver {
         private final JChannel channel;
-        private final Semaphore answers = new Semaphore(0);
+        private final Semaphore replies = new Semaphore(0);
 
         Caller(JChannel channel) throws Exception {
             this.channel = channel;
@@ -178,7 +179,7 @@ public class Bench implements Receiver {
             }
             try {
                 if (channel.getName().equals("M0")) {
-                    answers.release();
+                    replies.release();
                 } else {
                     channel.send(message.getSrc(), new byte[message.getLength()]);
                 }
@@ -187,19 +188,19 @@ public class Bench implements Receiver {
             }
         }
 
-        String takePart(List<Address> members, int index, String order) throws Exception {
+        String runRound(List<Address> members, int index, String instruction) throws Exception {
             Figures figures = new Figures();
-            byte[] payload = new byte[(int) number(order, "size")];
-            long timeout = number(order, "timeout_ms");
-            boolean toAll = !order.contains("\"level\":null");
-            for (long left = index == 0 ? number(order, "count") : 0; left > 0; left--) {
+            byte[] payload = new byte[(int) number(instruction, "size")];
+            long timeout = number(instruction, "timeout_ms");
+            boolean toAll = !instruction.contains("\"level\":null");
+            for (long left = index == 0 ? number(instruction, "count") : 0; left > 0; left--) {
                 long began = System.nanoTime();
                 if (toAll) {
                     channel.send(new BytesMessage(null, payload).setFlag(Message.Flag.RSVP));
                 } else {
                     channel.send(members.get(1), payload);
-                    if (!answers.tryAcquire(timeout, TimeUnit.MILLISECONDS)) {
-                        throw new TimeoutException("no answer");
+                    if (!replies.tryAcquire(timeout, TimeUnit.MILLISECONDS)) {
+                        throw new TimeoutException("no reply");
                     }
                 }
                 figures.latencies.add(System.nanoTime() - began);
@@ -208,7 +209,7 @@ public class Bench implements Receiver {
         }
     }
 
-    /** As {@code invoker.rs}: a thread for each caller, methods by number and without reflection. */
+    /** The equivalent of {@code invoker.rs}, with a thread per caller and method ids instead of reflection. */
     private static final class Invoker {
         private static final short GET = 0, PUT = 1;
         private final RpcDispatcher rpc;
@@ -219,16 +220,16 @@ public class Bench implements Receiver {
             rpc.setMethodInvoker((target, method, args) -> method == GET ? value : null);
         }
 
-        String takePart(List<Address> members, int index, String order) throws Exception {
+        String runRound(List<Address> members, int index, String instruction) throws Exception {
             Figures all = new Figures();
-            value = new byte[(int) number(order, "size")];
-            long end = all.began + number(order, "for_ms") * 1_000_000;
-            long callers = index < number(order, "clients") ? number(order, "callers") : 0;
+            value = new byte[(int) number(instruction, "size")];
+            long end = all.began + number(instruction, "for_ms") * 1_000_000;
+            long callers = index < number(instruction, "clients") ? number(instruction, "callers") : 0;
             var threads = Executors.newCachedThreadPool();
             List<Future<Figures>> running = new ArrayList<>();
             for (int n = 0; n < callers; n++) {
                 int caller = n;
-                running.add(threads.submit(() -> callUntil(end, members, index, caller, order)));
+                running.add(threads.submit(() -> callUntil(end, members, index, caller, instruction)));
             }
             threads.shutdown();
             for (Future<Figures> caller : running) {
@@ -239,17 +240,17 @@ public class Bench implements Receiver {
             return all.report(all.latencies.size() + all.writes.size(), 0);
         }
 
-        private Figures callUntil(long end, List<Address> members, int own, int caller, String order) throws Exception {
+        private Figures callUntil(long end, List<Address> members, int own, int caller, String instruction) throws Exception {
             Figures figures = new Figures();
             List<Address> copies = new ArrayList<>();
-            for (int i = 1; i <= number(order, "copies"); i++) {
+            for (int i = 1; i <= number(instruction, "copies"); i++) {
                 copies.add(members.get((own + i) % members.size()));
             }
-            RequestOptions options = RequestOptions.SYNC().timeout(number(order, "timeout_ms")).anycasting(true);
-            if (order.contains("\"oob\":true")) {
+            RequestOptions options = RequestOptions.SYNC().timeout(number(instruction, "timeout_ms")).anycasting(true);
+            if (instruction.contains("\"oob\":true")) {
                 options.flags(Message.Flag.OOB);
             }
-            long reads = number(order, "reads"), share = caller * 29 % 100;
+            long reads = number(instruction, "reads"), share = caller * 29 % 100;
             int to = caller;
             for (long began; (began = System.nanoTime()) < end; ) {
                 share += reads;
@@ -260,14 +261,14 @@ public class Bench implements Receiver {
                 } else if (rpc.callRemoteMethods(copies, new MethodCall(PUT, 0L, value), options).numReceived() == copies.size()) {
                     figures.writes.add(System.nanoTime() - began);
                 } else {
-                    throw new TimeoutException("a write was not answered by all");
+                    throw new TimeoutException("not all members responded to a write");
                 }
             }
             return figures;
         }
     }
 
-    /** What is told of a round, which begins when this is made. */
+    /** The measurements of a round, which starts when this object is created. */
     private static final class Figures {
         final long began = System.nanoTime(), cpu = processorTime();
         final List<Long> latencies = new ArrayList<>(), writes = new ArrayList<>();
@@ -284,27 +285,27 @@ public class Bench implements Receiver {
         }
     }
 
-    private String takePart(JChannel channel, int index, String order) throws Exception {
-        int number = (int) number(order, "number");
-        int senders = (int) number(order, "senders");
-        int size = (int) number(order, "size");
-        long count = number(order, "count");
+    private String runRound(JChannel channel, int index, String instruction) throws Exception {
+        int number = (int) number(instruction, "number");
+        int senders = (int) number(instruction, "senders");
+        int size = (int) number(instruction, "size");
+        long count = number(instruction, "count");
         Figures figures = new Figures();
         long began = figures.began;
         Stream[] streams = round(number);
-        Thread sending = new Thread(() -> send(channel, number, size, count, began + number(order, "for_ms") * 1_000_000));
+        Thread sending = new Thread(() -> send(channel, number, size, count, began + number(instruction, "for_ms") * 1_000_000));
         if (index < senders) {
             sending.start();
         }
-        long told = began;
+        long lastReport = began;
         while (!over(streams, senders)) {
             Thread.sleep(1);
-            if (wrong != null) {
-                return "{\"is\":\"failed\",\"reason\":\"" + wrong + "\"}";
+            if (failure != null) {
+                return "{\"is\":\"failed\",\"reason\":\"" + failure + "\"}";
             }
-            if (System.nanoTime() - told > 500_000_000L) {
-                told = System.nanoTime();
-                say("{\"is\":\"progress\",\"delivered\":" + sum(streams) + "}");
+            if (System.nanoTime() - lastReport > 500_000_000L) {
+                lastReport = System.nanoTime();
+                sendReport("{\"is\":\"progress\",\"delivered\":" + sum(streams) + "}");
             }
         }
         sending.join();
@@ -328,7 +329,7 @@ public class Bench implements Receiver {
             }
             channel.send(null, message(size, LAST | (long) round << 48 | n, false));
         } catch (Exception e) {
-            wrong = String.valueOf(e).replace('"', '\'');
+            failure = String.valueOf(e).replace('"', '\'');
         }
     }
 
@@ -359,7 +360,7 @@ public class Bench implements Receiver {
         return ((OperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean()).getProcessCpuTime();
     }
 
-    /** The largest memory of the process so far, in kB; 0 where the system does not tell. */
+    /** Returns the peak resident memory of the process in kB, or 0 if the OS does not report it. */
     private static long peak() {
         try {
             for (String line : Files.readAllLines(Path.of("/proc/self/status"))) {
@@ -368,18 +369,18 @@ public class Bench implements Receiver {
                 }
             }
         } catch (Exception e) {
-            // Not on this system.
+            // /proc is not available on this system.
         }
         return 0;
     }
 
-    /** A number of an order; -1 if it has none. */
-    private static long number(String order, String name) {
-        Matcher m = Pattern.compile("\"" + name + "\":([0-9]+)").matcher(order);
+    /** Returns a numeric field of an instruction, or -1 if it is missing. */
+    private static long number(String instruction, String name) {
+        Matcher m = Pattern.compile("\"" + name + "\":([0-9]+)").matcher(instruction);
         return m.find() ? Long.parseLong(m.group(1)) : -1;
     }
 
-    private static synchronized void say(String line) {
+    private static synchronized void sendReport(String line) {
         System.out.println(line);
         System.out.flush();
     }

@@ -1,10 +1,10 @@
-//! The parent of a cluster: starts members, shows what they report, serves `up-ctl`.
+//! The parent process of `up`: starts members, prints their reports and serves `up-ctl`.
 
 mod pausing;
 
 use super::control::{Reply, Request, socket_path};
-use super::host::{Host, Shape};
-use super::{Order, Report, SeenView};
+use super::host::{ClusterSpec, Host};
+use super::{Instruction, Report, SeenView};
 use crate::args::{StackArgs, Transport, UpArgs};
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -19,25 +19,25 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-/// How often traffic is shown.
-const SHOW_TRAFFIC: Duration = Duration::from_secs(2);
-/// How long members may take to leave when the cluster stops.
-const STOP_WITHIN: Duration = Duration::from_secs(10);
-/// How long a client of the control socket may take for its answer when the cluster stops.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
-/// How long `partition` and `heal` may wait for the views.
-const VIEWS_WITHIN: Duration = Duration::from_secs(50);
+/// Interval between traffic summaries.
+const TRAFFIC_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum time for the members to leave when the cluster stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time to finish pending control replies when the cluster stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time that `partition` and `heal` wait for the new views.
+const VIEWS_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Somebody waits until each group of members has a view of its own.
+/// A `partition` or `heal` request that waits until each group has its own view.
 struct Expected {
     since: Instant,
-    /// `None`: all members that run, in one group.
+    /// The expected groups; `None` expects all running members in one group.
     groups: Option<Vec<Vec<String>>>,
-    tell: oneshot::Sender<Reply>,
+    reply_tx: oneshot::Sender<Reply>,
 }
 
-/// What is known of one member.
-struct Known {
+/// The parent's record of one member.
+struct MemberRecord {
     host: Host,
     address: Option<SocketAddr>,
     view: Option<SeenView>,
@@ -50,7 +50,7 @@ struct Known {
 enum State {
     Joining,
     Member,
-    /// Stands still until then.
+    /// Paused until the given time.
     Paused(Instant),
     Leaving,
     Killed,
@@ -75,8 +75,8 @@ impl State {
 }
 
 struct Parent {
-    shape: Shape,
-    members: BTreeMap<String, Known>,
+    spec: ClusterSpec,
+    members: BTreeMap<String, MemberRecord>,
     reports: mpsc::Sender<(String, Report)>,
     shown: Vec<String>,
     expected: Option<Expected>,
@@ -101,9 +101,9 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
         define: settings(transport, &config, &a.stack.define),
     };
     let hosts = hosts.into_iter().map(Into::into).collect();
-    let shape = Shape { cluster: a.cluster.clone(), transport, hosts, stack, every: a.every };
+    let spec = ClusterSpec { cluster: a.cluster.clone(), transport, hosts, stack, every: a.every };
     let mut p = Parent {
-        shape,
+        spec,
         members: BTreeMap::new(),
         reports,
         shown: Vec::new(),
@@ -111,21 +111,22 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
         json,
         traffic: (0, 0),
     };
-    let (asks, mut asked) = mpsc::channel(16);
-    let (stop_answering, told_to_stop) = oneshot::channel();
-    let answering = tokio::spawn(accept(listener, asks, told_to_stop));
-    let outcome = p.live(a, &mut reported, &mut asked, &mut signals).await;
+    let (request_tx, mut request_rx) = mpsc::channel(16);
+    let (stop_tx, stop_rx) = oneshot::channel();
+    let server = tokio::spawn(accept(listener, request_tx, stop_rx));
+    let outcome = p.supervise(a, &mut reported, &mut request_rx, &mut signals).await;
     let stopped = p.stop(&mut reported, &mut signals).await;
-    drop(asked);
-    drop(stop_answering);
-    let _ = answering.await;
+    drop(request_rx);
+    drop(stop_tx);
+    let _ = server.await;
     let _ = std::fs::remove_file(&socket);
     let code = outcome?;
     stopped.map(|()| code)
 }
 
-/// All members are on this machine, and partitions should heal while one watches: MERGE3 looks every
-/// second or so instead of every ten to thirty. The user's own settings come later and win.
+/// Returns the `-D` settings for the members. They bind to loopback, and MERGE3 runs every one to
+/// two seconds instead of every ten to thirty so that partitions heal quickly. The user's settings
+/// come last and take precedence.
 fn settings(transport: Transport, config: &Config, define: &[String]) -> Vec<String> {
     let local = match transport {
         Transport::Udp => Some("UDP.bind_addr=127.0.0.1"),
@@ -150,7 +151,8 @@ fn settings(transport: Transport, config: &Config, define: &[String]) -> Vec<Str
         .collect()
 }
 
-/// Where members of this cluster are: each takes the first free port from TCP.bind_port on.
+/// Returns the discovery addresses. Each member takes the first free port from `TCP.bind_port`
+/// upwards.
 fn tcp_hosts(a: &UpArgs, config: &Config) -> Vec<SocketAddr> {
     let first = config.explain().into_iter().find(|s| s.attribute == "bind_port");
     let first: u16 = first.and_then(|s| s.value.parse().ok()).unwrap_or(7800);
@@ -162,7 +164,7 @@ async fn listen(name: &str) -> Result<(std::path::PathBuf, UnixListener), Failur
     let path = socket_path(name)?;
     if UnixStream::connect(&path).await.is_ok() {
         return Err(Failure::run(format!("a cluster is already up under the name {name:?}"))
-            .hint("stop it with `rgroups up-ctl stop`, or give this one --control NAME"));
+            .hint("stop it with `rgroups up-ctl stop`, or start this one with --control NAME"));
     }
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)
@@ -170,27 +172,30 @@ async fn listen(name: &str) -> Result<(std::path::PathBuf, UnixListener), Failur
     Ok((path, listener))
 }
 
-/// Answers `up-ctl` until the other end of `stop` is gone, and then those whose answer is under way.
+/// Serves `up-ctl` until the sender of `stop` is dropped, then finishes the pending replies.
 async fn accept(
     listener: UnixListener,
-    asks: mpsc::Sender<(Request, oneshot::Sender<Reply>)>,
+    request_tx: mpsc::Sender<(Request, oneshot::Sender<Reply>)>,
     mut stop: oneshot::Receiver<()>,
 ) {
-    let mut answers = JoinSet::new();
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
-            asking = listener.accept() => match asking {
-                Ok((stream, _)) => _ = answers.spawn(answer(stream, asks.clone())),
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => _ = connections.spawn(serve_connection(stream, request_tx.clone())),
                 Err(_) => break,
             },
-            _ = answers.join_next(), if !answers.is_empty() => {}
+            _ = connections.join_next(), if !connections.is_empty() => {}
             _ = &mut stop => break,
         }
     }
-    let _ = tokio::time::timeout(ANSWERED_WITHIN, answers.join_all()).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.join_all()).await;
 }
 
-async fn answer(stream: UnixStream, asks: mpsc::Sender<(Request, oneshot::Sender<Reply>)>) {
+async fn serve_connection(
+    stream: UnixStream,
+    request_tx: mpsc::Sender<(Request, oneshot::Sender<Reply>)>,
+) {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     if BufReader::new(read).take(1 << 16).read_line(&mut line).await.is_err() {
@@ -198,13 +203,13 @@ async fn answer(stream: UnixStream, asks: mpsc::Sender<(Request, oneshot::Sender
     }
     let reply = match serde_json::from_str::<Request>(&line) {
         Ok(r) => {
-            let (tell, told) = oneshot::channel();
-            match asks.send((r, tell)).await {
-                Ok(()) => told.await.unwrap_or_else(|_| refuse("the cluster is stopping")),
+            let (reply_tx, reply_rx) = oneshot::channel();
+            match request_tx.send((r, reply_tx)).await {
+                Ok(()) => reply_rx.await.unwrap_or_else(|_| refuse("the cluster is stopping")),
                 Err(_) => refuse("the cluster is stopping"),
             }
         }
-        Err(e) => refuse(format!("not a request: {e}")),
+        Err(e) => refuse(format!("invalid request: {e}")),
     };
     if let Ok(text) = serde_json::to_string(&reply) {
         let _ = write.write_all((text + "\n").as_bytes()).await;
@@ -220,19 +225,19 @@ fn done(text: impl Into<String>) -> Reply {
 }
 
 impl Parent {
-    async fn live(
+    async fn supervise(
         &mut self,
         a: &UpArgs,
         reported: &mut mpsc::Receiver<(String, Report)>,
-        asked: &mut mpsc::Receiver<(Request, oneshot::Sender<Reply>)>,
+        request_rx: &mut mpsc::Receiver<(Request, oneshot::Sender<Reply>)>,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
-        // The first member founds the group; the others then find it, one after the other.
+        // The first member founds the group; the others join one at a time.
         let mut to_start: Vec<String> = (0..a.nodes).rev().map(letter).collect();
         self.start_next(&mut to_start)?;
         let end = tokio::time::sleep(a.duration.unwrap_or(Duration::from_secs(u32::MAX.into())));
         tokio::pin!(end);
-        let mut show = tokio::time::interval(SHOW_TRAFFIC);
+        let mut show = tokio::time::interval(TRAFFIC_INTERVAL);
         loop {
             tokio::select! {
                 r = reported.recv() => if let Some((name, r)) = r {
@@ -245,15 +250,15 @@ impl Parent {
                         self.start_next(&mut to_start)?;
                     }
                 },
-                q = asked.recv() => if let Some((request, tell)) = q {
+                q = request_rx.recv() => if let Some((request, reply_tx)) = q {
                     if matches!(request, Request::Stop) {
-                        let _ = tell.send(done("stopping"));
+                        let _ = reply_tx.send(done("stopping"));
                         return Ok(0);
                     }
-                    self.act(request, tell).await;
+                    self.handle_request(request, reply_tx).await;
                 },
                 _ = show.tick() => self.show_traffic(),
-                () = self.next_to_go_on() => self.go_on(|_, until| until <= Instant::now()),
+                () = self.next_resume() => self.resume(|_, until| until <= Instant::now()),
                 () = &mut end => return Ok(0),
                 code = signals.next() => return Ok(code),
             }
@@ -269,10 +274,16 @@ impl Parent {
     }
 
     fn start(&mut self, name: &str) -> Result<(), Failure> {
-        let host = Host::start(name, &self.shape, self.reports.clone())?;
-        let known =
-            Known { host, address: None, view: None, sent: 0, delivered: 0, state: State::Joining };
-        self.members.insert(name.to_owned(), known);
+        let host = Host::start(name, &self.spec, self.reports.clone())?;
+        let record = MemberRecord {
+            host,
+            address: None,
+            view: None,
+            sent: 0,
+            delivered: 0,
+            state: State::Joining,
+        };
+        self.members.insert(name.to_owned(), record);
         Ok(())
     }
 
@@ -298,29 +309,33 @@ impl Parent {
             Report::Suspected { suspect, by, reason } => {
                 let text = format!("{name} excludes {suspect}, accused by {by}: {reason}");
                 let o = json!({"member": name, "suspect": suspect, "by": by, "reason": reason});
-                self.say("suspected", o, &text);
+                self.print_event("suspected", o, &text);
             }
             Report::Traffic { sent, delivered } => (m.sent, m.delivered) = (sent, delivered),
             Report::Left { clean } => {
                 m.state = State::Gone;
                 let how = if clean { "left" } else { "left without confirmation" };
-                self.say("left", json!({"member": name, "clean": clean}), &format!("{name} {how}"));
+                self.print_event(
+                    "left",
+                    json!({"member": name, "clean": clean}),
+                    &format!("{name} {how}"),
+                );
             }
             Report::Failed { reason } => {
                 m.state = State::Gone;
-                self.say("failed", json!({"member": name, "reason": reason}), &reason);
+                self.print_event("failed", json!({"member": name, "reason": reason}), &reason);
             }
             Report::Ended => {
                 let expected = matches!(m.state, State::Gone | State::Killed);
                 m.state = if m.state == State::Killed { State::Killed } else { State::Gone };
                 if !expected {
-                    self.say("ended", json!({"member": name}), &format!("{name} ended"));
+                    self.print_event("ended", json!({"member": name}), &format!("{name} ended"));
                 }
             }
         }
     }
 
-    fn say(&self, kind: &str, fields: Value, text: &str) {
+    fn print_event(&self, kind: &str, fields: Value, text: &str) {
         if self.json {
             output::object(kind, fields);
         } else {
@@ -328,7 +343,8 @@ impl Parent {
         }
     }
 
-    /// Programs get every installation; people get each view once.
+    /// Prints a view: every installation in JSON mode, but each distinct view only once in text
+    /// mode.
     fn show_view(&mut self, name: &str, v: &SeenView) {
         if self.json {
             let o = json!({"member": name, "view": v.text, "id": v.id, "members": v.members,
@@ -355,10 +371,10 @@ impl Parent {
             .collect();
         let (sent, delivered) = total;
         let text = format!("sent {sent}, delivered {delivered} ({})", each.join(", "));
-        self.say("traffic", json!({"sent": sent, "delivered": delivered}), &text);
+        self.print_event("traffic", json!({"sent": sent, "delivered": delivered}), &text);
     }
 
-    async fn act(&mut self, request: Request, tell: oneshot::Sender<Reply>) {
+    async fn handle_request(&mut self, request: Request, reply_tx: oneshot::Sender<Reply>) {
         let reply = match request {
             Request::Kill { member } => self.kill(&member),
             Request::Leave { member } => self.leave(&member).await,
@@ -367,17 +383,17 @@ impl Parent {
             Request::Status => self.status(),
             Request::Stop => done("stopping"),
             Request::Partition { groups } => match self.partition(&groups).await {
-                Ok(()) => return self.expect(Some(groups), tell),
+                Ok(()) => return self.expect(Some(groups), reply_tx),
                 Err(refused) => refused,
             },
             Request::Heal => {
                 for m in self.members.values() {
-                    m.host.order(Order::Block { peers: Vec::new() }).await;
+                    m.host.instruct(Instruction::Block { peers: Vec::new() }).await;
                 }
-                return self.expect(None, tell);
+                return self.expect(None, reply_tx);
             }
         };
-        let _ = tell.send(reply);
+        let _ = reply_tx.send(reply);
     }
 
     fn running(&self, name: &str) -> Result<(), Reply> {
@@ -386,7 +402,7 @@ impl Parent {
             Some(m) => Err(refuse(format!("member {name} is {}", m.state.name()))),
             None => {
                 let names: Vec<&str> = self.members.keys().map(String::as_str).collect();
-                Err(refuse(format!("no member {name:?}; there are {}", names.join(", "))))
+                Err(refuse(format!("no member {name:?}; the members are {}", names.join(", "))))
             }
         }
     }
@@ -395,7 +411,7 @@ impl Parent {
         if let Err(r) = self.running(name) {
             return r;
         }
-        let Some(m) = self.members.get_mut(name) else { return refuse("gone") };
+        let Some(m) = self.members.get_mut(name) else { return refuse("unknown member") };
         match m.host.kill() {
             Ok(()) => {
                 m.state = State::Killed;
@@ -409,34 +425,35 @@ impl Parent {
         if let Err(r) = self.running(name) {
             return r;
         }
-        self.go_on(|n, _| n == name);
-        let Some(m) = self.members.get_mut(name) else { return refuse("gone") };
+        self.resume(|n, _| n == name);
+        let Some(m) = self.members.get_mut(name) else { return refuse("unknown member") };
         m.state = State::Leaving;
-        m.host.order(Order::Leave).await;
-        done(format!("{name} leaves"))
+        m.host.instruct(Instruction::Leave).await;
+        done(format!("{name} is leaving"))
     }
 
     fn add(&mut self, name: Option<String>) -> Reply {
         let free = (0..26).map(letter).find(|n| !self.members.contains_key(n));
         let Some(name) = name.or(free) else { return refuse("all 26 letters are taken") };
         if self.running(&name).is_ok() {
-            return refuse(format!("{name} is running"));
+            return refuse(format!("{name} is already running"));
         }
         match self.start(&name) {
-            Ok(()) => done(format!("{name} joins")),
+            Ok(()) => done(format!("{name} is joining")),
             Err(_) => refuse(format!("could not start {name}")),
         }
     }
 
-    /// Members that are named in no group stay with everybody.
-    /// Answers as soon as the views are there. Whoever waited for others hears that they will not be.
-    fn expect(&mut self, groups: Option<Vec<Vec<String>>>, tell: oneshot::Sender<Reply>) {
-        let expected = Expected { since: Instant::now(), groups, tell };
+    /// Defers the reply until the expected views are installed. A request that is still waiting
+    /// fails.
+    fn expect(&mut self, groups: Option<Vec<Vec<String>>>, reply_tx: oneshot::Sender<Reply>) {
+        let expected = Expected { since: Instant::now(), groups, reply_tx };
         if let Some(before) = self.expected.replace(expected) {
-            let _ = before.tell.send(refuse("another partition or heal came before the views"));
+            let _ = before.reply_tx.send(refuse("superseded by another partition or heal"));
         }
     }
 
+    /// Blocks traffic between the groups. Members in no group stay connected to all others.
     async fn partition(&mut self, groups: &[Vec<String>]) -> Result<(), Reply> {
         for name in groups.iter().flatten() {
             self.running(name)?;
@@ -451,7 +468,7 @@ impl Parent {
                 .collect();
             for name in group {
                 if let Some(m) = self.members.get(name) {
-                    m.host.order(Order::Block { peers: others.clone() }).await;
+                    m.host.instruct(Instruction::Block { peers: others.clone() }).await;
                 }
             }
         }
@@ -472,12 +489,12 @@ impl Parent {
         Reply { ok: true, text: text.trim_end().to_owned(), data: data.into() }
     }
 
-    /// Whether `partition` or `heal` can be answered: all members of each group have the same view,
-    /// of as many members.
+    /// Replies to a pending `partition` or `heal` once the members of each group share a view of
+    /// the group's size, or on timeout.
     fn check_views(&mut self) {
         let Some(expected) = &self.expected else { return };
         let seconds = expected.since.elapsed().as_secs_f64();
-        let groups: Vec<Vec<&Known>> = match &expected.groups {
+        let groups: Vec<Vec<&MemberRecord>> = match &expected.groups {
             Some(groups) => groups.iter().map(|g| self.members_among(Some(g))).collect(),
             None => vec![self.members_among(None)],
         };
@@ -492,40 +509,40 @@ impl Parent {
                     "merge": views[0].merge});
                 Reply { ok: true, text, data }
             }
-            Some(_) | None if seconds > VIEWS_WITHIN.as_secs_f64() => refuse(format!(
-                "not everybody has its view after {seconds:.0} s; see `up-ctl status`"
+            Some(_) | None if seconds > VIEWS_TIMEOUT.as_secs_f64() => refuse(format!(
+                "the expected views were not installed within {seconds:.0} s; see `up-ctl status`"
             )),
             Some(_) | None => return,
         };
         if let Some(expected) = self.expected.take() {
-            let _ = expected.tell.send(reply);
+            let _ = expected.reply_tx.send(reply);
         }
     }
 
-    /// Those of `names`, or of all, that are in the group.
-    fn members_among(&self, names: Option<&Vec<String>>) -> Vec<&Known> {
+    /// Returns the active members among `names`, or all active members if `names` is `None`.
+    fn members_among(&self, names: Option<&Vec<String>>) -> Vec<&MemberRecord> {
         let wanted = |n: &String| names.is_none_or(|names| names.contains(n));
         let of_group = self.members.iter().filter(|(n, m)| m.state == State::Member && wanted(n));
         of_group.map(|(_, m)| m).collect()
     }
 
-    /// Lets every member leave; whoever takes too long, or a second signal, ends it at once.
+    /// Makes every member leave. Gives up after a timeout, and exits immediately on another signal.
     async fn stop(
         &mut self,
         reported: &mut mpsc::Receiver<(String, Report)>,
         signals: &mut Signals,
     ) -> Result<(), Failure> {
-        self.go_on(|_, _| true);
+        self.resume(|_, _| true);
         for m in self.members.values().filter(|m| m.state.runs()) {
-            m.host.order(Order::Leave).await;
+            m.host.instruct(Instruction::Leave).await;
         }
-        let deadline = tokio::time::sleep(STOP_WITHIN);
+        let deadline = tokio::time::sleep(STOP_TIMEOUT);
         tokio::pin!(deadline);
         while self.members.values().any(|m| m.state.runs()) {
             tokio::select! {
                 r = reported.recv() => if let Some((name, r)) = r { self.report(&name, r) },
                 () = &mut deadline => {
-                    return Err(Failure::run(format!("not everybody left within {STOP_WITHIN:?}")));
+                    return Err(Failure::run(format!("not all members left within {STOP_TIMEOUT:?}")));
                 }
                 code = signals.next() => std::process::exit(i32::from(code)),
             }
@@ -534,8 +551,8 @@ impl Parent {
     }
 }
 
-/// The view that all of these have, and nobody else.
-fn common_view<'a>(members: &[&'a Known]) -> Option<&'a SeenView> {
+/// Returns the view that all of `members` have installed, if it contains no other member.
+fn common_view<'a>(members: &[&'a MemberRecord]) -> Option<&'a SeenView> {
     let first = members.first()?.view.as_ref()?;
     let agreed = members.iter().all(|m| m.view.as_ref() == Some(first));
     (agreed && first.members.len() == members.len()).then_some(first)

@@ -1,4 +1,4 @@
-//! Members that stand still for a time.
+//! Pauses and resumes members.
 
 use super::{Parent, Reply, State, done, refuse};
 use serde_json::json;
@@ -18,44 +18,44 @@ impl Parent {
         if let Err(r) = self.running(name) {
             return r;
         }
-        let Some(m) = self.members.get_mut(name) else { return refuse("gone") };
+        let Some(m) = self.members.get_mut(name) else { return refuse("unknown member") };
         if !matches!(m.state, State::Member | State::Paused(_)) {
             return refuse(format!("member {name} is {}", m.state.name()));
         }
         let Some(until) = Instant::now().checked_add(time) else {
             return refuse(format!("{time:?} is too long"));
         };
-        match m.host.stand_still(true) {
+        match m.host.set_paused(true) {
             Ok(()) => {
                 m.state = State::Paused(until);
-                done(format!("{name} stands still for {time:?}"))
+                done(format!("{name} paused for {time:?}"))
             }
             Err(e) => refuse(e.message()),
         }
     }
 
-    /// Waits until the next member is to go on.
-    pub(super) async fn next_to_go_on(&self) {
+    /// Waits until the next paused member is due to resume.
+    pub(super) async fn next_resume(&self) {
         match self.members.values().filter_map(|m| m.state.paused_until()).min() {
             Some(until) => tokio::time::sleep_until(until.into()).await,
             None => std::future::pending().await,
         }
     }
 
-    /// Lets those go on, by name and the time that they were to stand still until.
-    pub(super) fn go_on(&mut self, which: impl Fn(&str, Instant) -> bool) {
-        let mut gone_on = Vec::new();
+    /// Resumes the paused members that `which` selects by name and scheduled resume time.
+    pub(super) fn resume(&mut self, which: impl Fn(&str, Instant) -> bool) {
+        let mut resumed = Vec::new();
         for (name, m) in &mut self.members {
             if m.state.paused_until().is_some_and(|until| which(name, until)) {
                 m.state = State::Member;
-                // One that was ended from outside meanwhile will be reported as such.
-                if m.host.stand_still(false).is_ok() {
-                    gone_on.push(name.clone());
+                // A member that was killed externally in the meantime is reported as ended later.
+                if m.host.set_paused(false).is_ok() {
+                    resumed.push(name.clone());
                 }
             }
         }
-        for name in gone_on {
-            self.say("resumed", json!({"member": name}), &format!("{name} goes on"));
+        for name in resumed {
+            self.print_event("resumed", json!({"member": name}), &format!("{name} resumed"));
         }
     }
 }

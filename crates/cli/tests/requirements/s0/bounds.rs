@@ -5,20 +5,20 @@ use rgroups::{Channel, Config, Event, block_on};
 use rgroups_core::SyncLevel;
 use rgroups_core::stack::app::SyncEnd;
 use rgroups_core::types::send::AckOptions;
-use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Consumption;
 use std::sync::{Arc, Mutex};
 use tracing::field::{Field, Visit};
 use tracing::{Metadata, Subscriber, span};
 
 crate::tests![
-    three_thousand_million_bytes_of_credit_work => "S0-8";
-    owing_more_than_the_budget_is_told_once_with_both_numbers => "S0-8";
+    max_credits_above_32_bit_signed_range_works => "S0-8";
+    credit_above_the_memory_budget_warns_once => "S0-8";
     synchronous_calls_are_bounded_without_flow_control => "S0-14";
 ];
 
-/// X5: with so much UFC of JGroups 5.5.6 has −1,294,967,296 credits, and blocks every unicast for ever,
-/// the answer to a join included.
-fn three_thousand_million_bytes_of_credit_work() {
+/// X5: with this `max_credits`, UFC in JGroups 5.5.6 has −1,294,967,296 credits and blocks every
+/// unicast forever, including the join response.
+fn max_credits_above_32_bit_signed_range_works() {
     const HUGE: u64 = 3_000_000_000;
     let mut c = group(credits(StackPlan::udp(), HUGE, 0.1), &["A", "B"]);
     let mut sent = Vec::new();
@@ -33,7 +33,7 @@ fn three_thousand_million_bytes_of_credit_work() {
     }
 }
 
-/// What is logged with the code of this warning.
+/// Collects the RG0414 warnings.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -65,11 +65,11 @@ impl Subscriber for Warnings {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// Two members owe each other 5 MB in both pools together.
-fn owing_more_than_the_budget_is_told_once_with_both_numbers() {
+/// Two members grant each other 5 MB, summed over both pools.
+fn credit_above_the_memory_budget_warns_once() {
     let warnings = Warnings::default();
-    // Members run on threads of their own; nothing else in this program listens.
-    tracing::subscriber::set_global_default(warnings.clone()).expect("the only one");
+    // Members run on their own threads, so the subscriber must be global. No other test sets one.
+    tracing::subscriber::set_global_default(warnings.clone()).expect("no other subscriber");
     let config = Config::in_process().set("MFC", "max_credits", "3M").expect("valid");
     let config = config.set("UFC", "max_credits", "2M").expect("valid");
     let join = |budget| {
@@ -85,25 +85,25 @@ fn owing_more_than_the_budget_is_told_once_with_both_numbers() {
     };
     let (enough, _) = join(5_000_000);
     members(2);
-    block_on(enough.close()).expect("it leaves");
-    // The next one must not meet the one that leaves.
+    block_on(enough.close()).expect("the member leaves");
+    // The next member must not join while the previous one is still in the view.
     members(1);
     let (second, _) = join(4_999_999);
     // Closing waits for the log thread.
-    block_on(second.close()).expect("it leaves");
-    let said = warnings.0.lock().expect("no panic").clone();
-    let [line] = &said[..] else { panic!("told {} times", said.len()) };
+    block_on(second.close()).expect("the member leaves");
+    let logged = warnings.0.lock().expect("no panic").clone();
+    let [line] = &logged[..] else { panic!("warned {} times", logged.len()) };
     assert!(line.contains("5000000") && line.contains("4999999"), "{line}");
 }
 
-/// Four callers in a group without flow control, whose calls return when the receiver has consumed
-/// the request: the calls themselves are the throttle.
+/// Four callers send without flow control, and each send completes when the receiver has consumed
+/// the request. The synchronous sends alone throttle the callers.
 fn synchronous_calls_are_bounded_without_flow_control() {
     const CALLERS: usize = 4;
     const REQUEST: u64 = 10_000;
     let servers = ["B", "C", "D"];
     let mut c = group(StackPlan::udp().without("MFC").without("UFC"), &["A", "B", "C", "D"]);
-    servers.iter().for_each(|s| c.appetite(s, Appetite::Rate(100_000)));
+    servers.iter().for_each(|s| c.consumption(s, Consumption::Rate(100_000)));
     let bound = CALLERS as u64 * REQUEST * servers.len() as u64;
     let sync = AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
     let (since, end) = (now(&c), c.now() + 60 * SECOND);
@@ -121,7 +121,7 @@ fn synchronous_calls_are_bounded_without_flow_control() {
         }
         c.run_for(ms(10));
         for f in &c.history().facts[read..] {
-            let EventKind::Resolved(m, how) = &f.what else { continue };
+            let EventKind::Resolved(m, how) = &f.event else { continue };
             let OpResult::Synced(outcome) = how else { panic!("{how:?}") };
             assert_eq!(outcome.end, SyncEnd::Complete);
             calls.iter_mut().for_each(|call| call.retain(|open| open != m));
@@ -129,13 +129,13 @@ fn synchronous_calls_are_bounded_without_flow_control() {
         }
         read = now(&c);
         let held = ["unacked_bytes", "waiting_bytes"].map(|g| gauge(&c, "A", g));
-        // Acknowledgements of requests are messages too.
+        // The margin covers acknowledgements, which are messages too.
         assert!(held[0] + held[1] <= bound + 1_000, "{held:?} at A");
     }
     for s in servers {
         let queued = lead(&c, Sum::Delivered(s), Sum::Taken(s), since);
         assert!(queued <= CALLERS as u64 * REQUEST, "{queued} at {s}");
     }
-    // 100 kB a second at each server are 10 requests.
+    // Each server consumes 100 kB/s, which is 10 requests per second.
     assert!((1_700..=1_800).contains(&done), "{done} requests");
 }

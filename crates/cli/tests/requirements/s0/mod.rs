@@ -1,5 +1,4 @@
-//! S0: flow control. What the tests of its parts share: groups in virtual time, their accounts, and
-//! who is how far ahead of whom.
+//! S0: flow control. Shared helpers for simulated groups, their credit accounts and byte totals.
 
 mod bounds;
 mod config;
@@ -16,7 +15,7 @@ use rgroups_sim::connections::Incarnation;
 use rgroups_sim::history::{EventKind, Fact, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
-/// All of them.
+/// Returns all S0 tests of the submodules.
 pub(crate) fn tests() -> Vec<crate::Test> {
     let parts = [
         credits::tests(),
@@ -37,7 +36,7 @@ fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// `plan` with these numbers in both protocols of flow control.
+/// Sets `max_credits` and `min_threshold` in both MFC and UFC.
 fn credits(plan: StackPlan, max: u64, threshold: f64) -> StackPlan {
     ["MFC", "UFC"].into_iter().fold(plan, |plan, name| {
         let plan = plan.with(name, "max_credits", &max.to_string());
@@ -45,17 +44,17 @@ fn credits(plan: StackPlan, max: u64, threshold: f64) -> StackPlan {
     })
 }
 
-/// The stack over datagrams, with a million bytes of credit and a threshold of a tenth.
+/// Returns the UDP stack with 1,000,000 bytes of credit and a threshold of 0.1.
 fn udp() -> StackPlan {
     credits(StackPlan::udp(), MAX, 0.1)
 }
 
-/// The same over streams, for so many members.
+/// Returns the TCP stack for `members` members, with the same credit as `udp`.
 fn tcp(members: usize) -> StackPlan {
     credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(members)), MAX, 0.1)
 }
 
-/// Members of these names, all in one view.
+/// Starts the named members and waits for the common view.
 fn group(plan: StackPlan, names: &[&str]) -> Cluster {
     grown(Settings { sampling: None, keep_lines: false, ..Settings::new(1, plan) }, names)
 }
@@ -67,21 +66,21 @@ fn grown(settings: Settings, names: &[&str]) -> Cluster {
 }
 
 fn id(c: &Cluster, name: &str) -> Uuid {
-    c.history().id(c.life(name).expect("it runs"))
+    c.history().id(c.incarnation(name).expect("the member is running"))
 }
 
-/// What `of` says of its account with `peer`.
+/// Returns the credit account that `of` keeps for `peer`.
 fn account(c: &Cluster, of: &str, pool: Pool, peer: &str) -> CreditAccount {
     let peer = id(c, peer);
-    let stack = c.node(of).expect("it runs").stack();
+    let stack = c.node(of).expect("the member is running").stack();
     let Some(list) = stack.ask(|reply| Query::Credits(pool, reply)) else { panic!("no credits") };
     list.into_iter().find(|a| a.peer == peer).expect("an account with every member")
 }
 
-/// The sum of all gauges of this name at `of`.
+/// Returns the sum of all gauges with this name at `of`.
 fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
     let mut sum = 0;
-    c.node(of).expect("it runs").stack().inspect(&mut |_, n, value| {
+    c.node(of).expect("the member is running").stack().inspect(&mut |_, n, value| {
         if n == name {
             sum += value;
         }
@@ -89,23 +88,23 @@ fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
     sum
 }
 
-/// What the stack of `of` told since the fact of number `since`.
+/// Returns the traces of `of` from history index `since` on.
 fn traces<'a>(c: &'a Cluster, of: &str, since: usize) -> impl Iterator<Item = (Time, &'a Trace)> {
-    let life = c.life(of);
-    c.history().facts[since..].iter().filter(move |f| f.life == life).filter_map(|f| {
-        match &f.what {
+    let incarnation = c.incarnation(of);
+    c.history().facts[since..].iter().filter(move |f| f.incarnation == incarnation).filter_map(
+        |f| match &f.event {
             EventKind::Trace(t) => Some((f.at, t)),
             _ => None,
-        }
-    })
+        },
+    )
 }
 
-/// How many facts there are: what comes later is new.
+/// Returns the current length of the history, for use as a `since` argument.
 fn now(c: &Cluster) -> usize {
     c.history().facts.len()
 }
 
-/// What `by` granted to `to` since then.
+/// Returns the sizes of the grants from `by` to `to`, from history index `since` on.
 fn granted(c: &Cluster, by: &str, to: &str, since: usize) -> Vec<u64> {
     let to = id(c, to);
     let of = |(_, t): (Time, &Trace)| match t {
@@ -115,23 +114,23 @@ fn granted(c: &Cluster, by: &str, to: &str, since: usize) -> Vec<u64> {
     traces(c, by, since).filter_map(of).collect()
 }
 
-/// When `by` asked `whom` for credit since then.
-fn asked(c: &Cluster, by: &str, whom: &str, since: usize) -> Vec<Time> {
-    let whom = id(c, whom);
+/// Returns the times at which `by` requested credit from `target`, from history index `since` on.
+fn credit_requests(c: &Cluster, by: &str, target: &str, since: usize) -> Vec<Time> {
+    let target = id(c, target);
     let of = |(at, t): (Time, &Trace)| {
-        matches!(t, Trace::CreditAsked { of, .. } if *of == whom).then_some(at)
+        matches!(t, Trace::CreditAsked { of, .. } if *of == target).then_some(at)
     };
     traces(c, by, since).filter_map(of).collect()
 }
 
-/// When a line of `of` began to wait, since then.
+/// Returns when a send queue of `of` first blocked, from history index `since` on.
 fn blocked(c: &Cluster, of: &str, since: usize) -> Option<Time> {
     traces(c, of, since).find(|(_, t)| matches!(t, Trace::Blocked { .. })).map(|(at, _)| at)
 }
 
-/// How the call that sent `m` ended, and when.
+/// Returns when and how the send of `m` completed.
 fn result(c: &Cluster, m: MessageId) -> Option<(Time, OpResult)> {
-    c.history().facts.iter().find_map(|f| match &f.what {
+    c.history().facts.iter().find_map(|f| match &f.event {
         EventKind::Resolved(id, how) if *id == m => Some((f.at, how.clone())),
         _ => None,
     })
@@ -141,23 +140,23 @@ fn is_sent(c: &Cluster, m: MessageId) -> bool {
     result(c, m).is_some_and(|(_, how)| how == OpResult::Sent)
 }
 
-/// Sends a message that is to be ordered.
+/// Sends a regular (not out-of-band) message.
 fn send(c: &mut Cluster, from: &str, to: Option<&str>, size: u64) -> MessageId {
     c.send(from, &Outgoing::new(to, size as usize)).expect("the sender runs")
 }
 
-/// `count` messages of `size` bytes at once.
+/// Sends `count` messages of `size` bytes without waiting.
 fn post(c: &mut Cluster, from: &str, to: Option<&str>, count: u64, size: u64) -> Vec<MessageId> {
     (0..count).map(|_| send(c, from, to, size)).collect()
 }
 
-/// The same to all.
+/// Multicasts `count` messages of `size` bytes without waiting.
 fn cast(c: &mut Cluster, from: &str, count: u64, size: u64) -> Vec<MessageId> {
     post(c, from, None, count, size)
 }
 
-/// An application that sends `count` messages of `size` bytes, the next one when the one before it
-/// was admitted; `each` looks on after every millisecond.
+/// Sends `count` messages of `size` bytes, each after the previous one has been admitted. Calls
+/// `each` after every simulated millisecond.
 fn transfer(
     c: &mut Cluster,
     (from, to): (&str, Option<&str>),
@@ -172,7 +171,7 @@ fn transfer(
         }
         c.run_for(ms(1));
         for f in &c.history().facts[read..] {
-            if let EventKind::Resolved(m, how) = &f.what {
+            if let EventKind::Resolved(m, how) = &f.event {
                 assert_eq!(*how, OpResult::Sent);
                 open = open.filter(|waits| waits != m);
             }
@@ -182,24 +181,24 @@ fn transfer(
     }
 }
 
-/// What is added up of a member.
+/// A running total of bytes at a member.
 #[derive(Clone, Copy)]
 enum Sum<'a> {
     /// Payload bytes that flow control admitted.
     Admitted(&'a str),
-    /// Payload bytes that were given to the application.
+    /// Payload bytes delivered to the application.
     Delivered(&'a str),
-    /// Payload bytes that the application took.
+    /// Payload bytes that the application consumed.
     Taken(&'a str),
-    /// Credit that the first one granted to the second.
+    /// Credit that the first member granted to the second.
     Granted(&'a str, &'a str),
 }
 
 impl Sum<'_> {
     fn of(self, c: &Cluster, f: &Fact) -> u64 {
         let size = |m: MessageId| c.history().message(m).size as u64;
-        let is = |name| f.life.is_some() && f.life == c.life(name);
-        match (self, &f.what) {
+        let is = |name| f.incarnation.is_some() && f.incarnation == c.incarnation(name);
+        match (self, &f.event) {
             (Sum::Admitted(name), EventKind::Resolved(m, OpResult::Sent)) if is(name) => size(*m),
             (Sum::Delivered(name), EventKind::Delivered { message, .. }) if is(name) => {
                 size(*message)
@@ -215,7 +214,7 @@ impl Sum<'_> {
     }
 }
 
-/// The most by which the one sum was ever ahead of the other since then.
+/// Returns the maximum by which `ahead` exceeded `behind`, from history index `since` on.
 fn lead(c: &Cluster, ahead: Sum<'_>, behind: Sum<'_>, since: usize) -> u64 {
     let (mut a, mut b, mut worst) = (0u64, 0u64, 0);
     for f in &c.history().facts[since..] {
@@ -226,12 +225,12 @@ fn lead(c: &Cluster, ahead: Sum<'_>, behind: Sum<'_>, since: usize) -> u64 {
     worst
 }
 
-/// What the sum has come to since then.
+/// Returns the value of `sum`, counted from history index `since`.
 fn total(c: &Cluster, sum: Sum<'_>, since: usize) -> u64 {
     c.history().facts[since..].iter().map(|f| sum.of(c, f)).sum()
 }
 
-/// When the sum reached `bytes`.
+/// Returns the time at which `sum` reached `bytes`.
 fn reached(c: &Cluster, sum: Sum<'_>, bytes: u64, since: usize) -> Option<Time> {
     let mut so_far = 0;
     c.history().facts[since..].iter().find_map(|f| {
@@ -240,14 +239,14 @@ fn reached(c: &Cluster, sum: Sum<'_>, bytes: u64, since: usize) -> Option<Time> 
     })
 }
 
-/// What `by` delivered, in order.
+/// Returns the messages that `by` delivered, in order.
 fn delivered(c: &Cluster, by: &str) -> Vec<MessageId> {
-    of_life(c, c.life(by))
+    delivered_by_incarnation(c, c.incarnation(by))
 }
 
-fn of_life(c: &Cluster, life: Option<Incarnation>) -> Vec<MessageId> {
-    let of = |f: &Fact| match f.what {
-        EventKind::Delivered { message, .. } if f.life == life => Some(message),
+fn delivered_by_incarnation(c: &Cluster, incarnation: Option<Incarnation>) -> Vec<MessageId> {
+    let of = |f: &Fact| match f.event {
+        EventKind::Delivered { message, .. } if f.incarnation == incarnation => Some(message),
         _ => None,
     };
     c.history().facts.iter().filter_map(of).collect()

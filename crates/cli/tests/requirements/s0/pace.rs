@@ -1,77 +1,77 @@
-//! S0-1, S0-15, S0-16, S0-18, S0-19: the sender keeps the pace of the slowest receiver.
+//! S0-1, S0-15, S0-16, S0-18, S0-19: the sender is throttled to the slowest receiver.
 
 use super::*;
-use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Consumption;
 use rgroups_sim::connections::Kernel;
 use rgroups_sim::network::Link;
 
 crate::tests![
-    the_senders_rate_follows_the_receiver_over_datagrams => "S0-1";
-    the_senders_rate_follows_the_receiver_over_streams => "S0-15";
-    a_group_message_travels_at_the_speed_of_the_slowest_receiver => "S0-16";
+    send_rate_follows_the_receiver_over_udp => "S0-1";
+    send_rate_follows_the_receiver_over_tcp => "S0-15";
+    multicast_rate_follows_the_slowest_receiver => "S0-16";
     buffers_of_fast_peers_do_not_let_the_sender_run_ahead => "S0-18";
     without_flow_control_the_run_away_is_detected => "S0-19";
 ];
 
-/// What the slow consumer takes in a second.
+/// Consumption rate of the slow member, in bytes per second.
 const RATE: u64 = 1_000_000;
-/// What one fragment holds at most.
+/// Maximum size of a fragment, in bytes.
 const FRAGMENT: u64 = 60_000;
-/// Credit in these tests: small, so that it is soon used up.
-const FEW: u64 = 200_000;
+/// Credit in bytes, small enough to be exhausted quickly.
+const CREDIT: u64 = 200_000;
 
 fn seconds(bytes: u64) -> f64 {
     bytes as f64 / RATE as f64
 }
 
-fn the_senders_rate_follows_the_receiver(plan: StackPlan) {
-    let mut c = group(credits(plan, FEW, 0.1), &["A", "B"]);
-    c.appetite("B", Appetite::Rate(RATE));
+fn send_rate_follows_the_receiver(plan: StackPlan) {
+    let mut c = group(credits(plan, CREDIT, 0.1), &["A", "B"]);
+    c.consumption("B", Consumption::Rate(RATE));
     let (since, began) = (now(&c), c.now());
     let bytes = crate::amount(4_000_000, 200_000_000, "bytes");
     transfer(&mut c, ("A", Some("B")), (bytes / 10_000, 10_000), |c| {
         let held = ["unacked_bytes", "waiting_bytes"].map(|g| gauge(c, "A", g));
         let held = held[0] + held[1];
-        assert!(held <= FEW + FRAGMENT, "{held} bytes at A");
-        assert!(gauge(c, "B", "undelivered_bytes") <= FEW + FRAGMENT);
+        assert!(held <= CREDIT + FRAGMENT, "{held} bytes at A");
+        assert!(gauge(c, "B", "undelivered_bytes") <= CREDIT + FRAGMENT);
     });
     c.run_for(SECOND);
-    assert!(lead(&c, Sum::Delivered("B"), Sum::Taken("B"), since) <= FEW + FRAGMENT);
-    let done = reached(&c, Sum::Taken("B"), bytes, since).expect("all was taken");
+    assert!(lead(&c, Sum::Delivered("B"), Sum::Taken("B"), since) <= CREDIT + FRAGMENT);
+    let done = reached(&c, Sum::Taken("B"), bytes, since).expect("all bytes consumed");
     let rate = bytes as f64 / done.since(began).as_secs_f64();
-    assert!((0.95..=1.05).contains(&(rate / RATE as f64)), "{rate} bytes a second");
+    assert!((0.95..=1.05).contains(&(rate / RATE as f64)), "{rate} bytes per second");
     assert_eq!([gauge(&c, "A", "xmit_reqs_sent"), gauge(&c, "B", "xmit_reqs_sent")], [0, 0]);
 }
 
-/// Nothing is sent again, nobody holds more than the credit and a fragment, and in the long run A
-/// sends what B takes.
-fn the_senders_rate_follows_the_receiver_over_datagrams() {
-    the_senders_rate_follows_the_receiver(StackPlan::udp());
+/// Nothing is retransmitted, no member holds more than the credit plus one fragment, and A's
+/// long-term send rate equals B's consumption rate.
+fn send_rate_follows_the_receiver_over_udp() {
+    send_rate_follows_the_receiver(StackPlan::udp());
 }
 
-fn the_senders_rate_follows_the_receiver_over_streams() {
+fn send_rate_follows_the_receiver_over_tcp() {
     let hosts = rgroups_sim::cluster::transport_addresses(2);
-    the_senders_rate_follows_the_receiver(StackPlan::tcp(hosts));
+    send_rate_follows_the_receiver(StackPlan::tcp(hosts));
 }
 
-/// How a transfer to B, C and the slow D went.
+/// Measurements of a transfer to B, C and the slow D.
 struct Race {
-    /// When each had taken everything, in seconds.
+    /// The time at which each had consumed everything, in seconds.
     finish: [f64; 3],
-    /// By how much B was ahead of D at most.
+    /// Maximum lead of B over D, in bytes.
     lag: u64,
-    /// By how much what was admitted was ahead of what D had taken at most.
+    /// Maximum lead of the admitted bytes over the bytes that D consumed.
     ahead: u64,
 }
 
 fn race(mut c: Cluster, bytes: u64) -> Race {
-    c.appetite("D", Appetite::Rate(RATE));
+    c.consumption("D", Consumption::Rate(RATE));
     let (since, began) = (now(&c), c.now());
     transfer(&mut c, ("A", None), (bytes / 10_000, 10_000), |_| {});
     let limit = Duration::from_secs_f64(seconds(bytes) * 2.0);
-    assert!(c.run_until(limit, |c| total(c, Sum::Taken("D"), since) == bytes), "D has all of it");
+    assert!(c.run_until(limit, |c| total(c, Sum::Taken("D"), since) == bytes), "D must finish");
     let finish = ["B", "C", "D"].map(|name| {
-        let at = reached(&c, Sum::Taken(name), bytes, since).expect("all was taken");
+        let at = reached(&c, Sum::Taken(name), bytes, since).expect("all bytes consumed");
         at.since(began).as_secs_f64()
     });
     let lag = lead(&c, Sum::Taken("B"), Sum::Taken("D"), since);
@@ -82,27 +82,27 @@ fn race(mut c: Cluster, bytes: u64) -> Race {
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
 impl Race {
-    /// Whether somebody ran away from the slowest.
+    /// Returns whether the sender or B got further ahead of D than the credit allows.
     fn run_away(&self) -> bool {
-        self.lag > FEW || self.ahead > FEW
+        self.lag > CREDIT || self.ahead > CREDIT
     }
 }
 
-fn a_group_message_travels_at_the_speed_of_the_slowest_receiver() {
+fn multicast_rate_follows_the_slowest_receiver() {
     let bytes = crate::amount(2_000_000, 100_000_000, "bytes");
-    let race = race(group(credits(StackPlan::udp(), FEW, 0.1), &NAMES), bytes);
+    let race = race(group(credits(StackPlan::udp(), CREDIT, 0.1), &NAMES), bytes);
     let [b, c, d] = race.finish;
     assert!((seconds(bytes)..=seconds(bytes) * 1.05).contains(&d), "D ends after {d} s");
-    let earliest = seconds(bytes - FEW);
+    let earliest = seconds(bytes - CREDIT);
     assert!(b >= earliest && c >= earliest, "B and C end after {b} and {c} s");
     assert!(!race.run_away(), "lag {}, ahead {}", race.lag, race.ahead);
 }
 
-/// The kernels hold four times the credit for each peer, and D's link is narrow as well.
+/// The socket buffers hold four times the credit for each peer, and D's link is slow as well.
 fn buffers_of_fast_peers_do_not_let_the_sender_run_ahead() {
     let bytes = crate::amount(2_000_000, 100_000_000, "bytes");
-    let plan = credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(4)), FEW, 0.1);
-    let kernel = Kernel { window: 4 * FEW as usize, ..Kernel::default() };
+    let plan = credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(4)), CREDIT, 0.1);
+    let kernel = Kernel { window: 4 * CREDIT as usize, ..Kernel::default() };
     let settings = Settings { sampling: None, keep_lines: false, kernel, ..Settings::new(1, plan) };
     let mut c = grown(settings, &NAMES);
     c.set_link("A", "D", Link { bandwidth: Some(2 * RATE), ..Link::lan() });
@@ -112,7 +112,7 @@ fn buffers_of_fast_peers_do_not_let_the_sender_run_ahead() {
     assert!((seconds(bytes)..=seconds(bytes) * 1.05).contains(&d), "D ends after {d} s");
 }
 
-/// The same load and the same check as above, without flow control: the check must find something.
+/// Negative control: without flow control, the same load must fail the same check.
 fn without_flow_control_the_run_away_is_detected() {
     let plan = StackPlan::udp().without("MFC").without("UFC");
     let race = race(group(plan, &NAMES), 2_000_000);

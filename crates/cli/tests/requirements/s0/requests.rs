@@ -1,17 +1,17 @@
-//! S0-11 to S0-13: when credit is asked for, who is asked, and until when.
+//! S0-11 to S0-13: the timing, targets and repetition of credit requests.
 
 use super::*;
-use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Consumption;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 
 crate::tests![
-    the_first_request_leaves_when_the_blocking_time_is_over => "S0-11";
-    the_seeds_name_of_the_blocking_time_means_the_same => "S0-11";
-    exactly_those_who_owe_credit_are_asked => "S0-12";
-    a_member_with_credit_below_the_cost_of_the_head_owes_credit => "S0-12";
-    who_has_answered_is_not_asked_again_and_a_frozen_member_is => "S0-13";
-    requests_let_nothing_pass_that_was_not_processed => "S0-13";
-    a_request_that_a_cut_held_up_grants_nothing_for_a_lost_tail => "S0-13";
+    credit_is_first_requested_after_the_block_time => "S0-11";
+    min_block_time_is_an_alias_of_max_block_time => "S0-11";
+    credit_is_requested_only_from_exhausted_members => "S0-12";
+    credit_below_the_next_message_triggers_a_request => "S0-12";
+    credit_requests_repeat_only_to_silent_members => "S0-13";
+    credit_requests_grant_nothing_for_unconsumed_bytes => "S0-13";
+    delayed_credit_request_grants_nothing_for_lost_bytes => "S0-13";
 ];
 
 fn lose_credit_and_block(plan: StackPlan) -> (Cluster, usize) {
@@ -27,94 +27,95 @@ fn lose_credit_and_block(plan: StackPlan) -> (Cluster, usize) {
     (c, since)
 }
 
-fn the_first_request_leaves_when_the_blocking_time_is_over() {
+fn credit_is_first_requested_after_the_block_time() {
     let (mut c, since) = lose_credit_and_block(udp());
     c.start_census();
     c.run_for(ms(9_900));
-    let began = blocked(&c, "A", since).expect("it waits");
-    assert_eq!(asked(&c, "A", "B", since), [began + 5 * SECOND]);
+    let began = blocked(&c, "A", since).expect("the sender is blocked");
+    assert_eq!(credit_requests(&c, "A", "B", since), [began + 5 * SECOND]);
     let requests = |c: &Cluster| c.network().census().expect("counted").count("MFC CREDIT_REQUEST");
     assert_eq!(requests(&c), 1);
     c.run_for(SECOND);
-    assert_eq!(asked(&c, "A", "B", since).len(), 2, "again after another 5 s");
+    assert_eq!(credit_requests(&c, "A", "B", since).len(), 2, "again after another 5 s");
 }
 
-fn the_seeds_name_of_the_blocking_time_means_the_same() {
+fn min_block_time_is_an_alias_of_max_block_time() {
     for (name, seconds) in [("min_block_time", 3), ("max_block_time", 2)] {
         let time = format!("{}", seconds * 1_000);
         let (mut c, since) = lose_credit_and_block(udp().with("MFC", name, &time));
         c.run_for(4 * SECOND);
-        let began = blocked(&c, "A", since).expect("it waits");
-        let first = asked(&c, "A", "B", since)[0];
+        let began = blocked(&c, "A", since).expect("the sender is blocked");
+        let first = credit_requests(&c, "A", "B", since)[0];
         assert_eq!(first.since(began), seconds as u32 * SECOND, "{name}");
     }
 }
 
-fn exactly_those_who_owe_credit_are_asked() {
+fn credit_is_requested_only_from_exhausted_members() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
-    c.appetite("C", Appetite::Nothing);
-    c.appetite("D", Appetite::Nothing);
+    c.consumption("C", Consumption::Stopped);
+    c.consumption("D", Consumption::Stopped);
     let since = now(&c);
     cast(&mut c, "A", 21, 50_000);
     c.run_for(14 * SECOND);
-    let times = |whom| asked(&c, "A", whom, since).len();
+    let times = |target| credit_requests(&c, "A", target, since).len();
     assert_eq!([times("A"), times("B"), times("C"), times("D")], [0, 0, 2, 2]);
     for (peer, below) in [("B", false), ("C", true), ("D", true)] {
         assert_eq!(account(&c, "A", Pool::Multicast, peer).shown < 0, below, "{peer}");
     }
 }
 
-/// Credit is left at C, but not enough for the next message: C is asked when it has had its time.
-fn a_member_with_credit_below_the_cost_of_the_head_owes_credit() {
+/// C has credit left, but less than the next message costs, so A requests credit after the block
+/// time.
+fn credit_below_the_next_message_triggers_a_request() {
     let mut c = group(udp(), &["A", "B", "C"]);
-    c.appetite("C", Appetite::Nothing);
+    c.consumption("C", Consumption::Stopped);
     let since = now(&c);
     cast(&mut c, "A", 19, 50_000);
     c.run_for(SECOND);
-    assert_eq!(asked(&c, "A", "C", since), []);
+    assert_eq!(credit_requests(&c, "A", "C", since), []);
     cast(&mut c, "A", 1, 60_000);
     c.run_for(6 * SECOND);
     assert_eq!(account(&c, "A", Pool::Multicast, "C").shown, -10_000);
-    assert_eq!(asked(&c, "A", "C", since).len(), 1);
-    assert_eq!(asked(&c, "A", "B", since), []);
+    assert_eq!(credit_requests(&c, "A", "C", since).len(), 1);
+    assert_eq!(credit_requests(&c, "A", "B", since), []);
 }
 
-/// C answers the first request, D is frozen for 12 s.
-fn who_has_answered_is_not_asked_again_and_a_frozen_member_is() {
+/// C responds to the first request. D is paused for 12 s.
+fn credit_requests_repeat_only_to_silent_members() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
-    c.appetite("C", Appetite::Nothing);
+    c.consumption("C", Consumption::Stopped);
     c.freeze("D");
     let since = now(&c);
     let sent = cast(&mut c, "A", 21, 50_000);
     c.run_for(ms(5_500));
-    c.appetite("C", Appetite::Everything);
+    c.consumption("C", Consumption::Unlimited);
     c.run_for(ms(6_500));
-    let began = blocked(&c, "A", since).expect("it waits");
-    assert_eq!(asked(&c, "A", "C", since), [began + 5 * SECOND]);
-    assert_eq!(asked(&c, "A", "D", since), [began + 5 * SECOND, began + 10 * SECOND]);
-    assert!(!granted(&c, "C", "A", since).is_empty(), "C has answered");
+    let began = blocked(&c, "A", since).expect("the sender is blocked");
+    assert_eq!(credit_requests(&c, "A", "C", since), [began + 5 * SECOND]);
+    assert_eq!(credit_requests(&c, "A", "D", since), [began + 5 * SECOND, began + 10 * SECOND]);
+    assert!(!granted(&c, "C", "A", since).is_empty(), "C has granted credit");
     assert_eq!(result(&c, sent[20]), None, "A waits for D");
     c.resume("D");
-    assert!(c.run_until(2 * SECOND, |c| is_sent(c, sent[20])), "and goes on with it");
-    assert_eq!(asked(&c, "A", "B", since), []);
+    assert!(c.run_until(2 * SECOND, |c| is_sent(c, sent[20])), "A resumes with D");
+    assert_eq!(credit_requests(&c, "A", "B", since), []);
 }
 
-/// JGroups grants what is asked for; here a consumer that stopped is asked for ever, and what it was
-/// given never exceeds the maximum.
-fn requests_let_nothing_pass_that_was_not_processed() {
+/// JGroups grants whatever is requested. In rgroups, requests to a stopped consumer repeat
+/// indefinitely, and the bytes delivered to it never exceed the maximum.
+fn credit_requests_grant_nothing_for_unconsumed_bytes() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
-    c.appetite("D", Appetite::Nothing);
+    c.consumption("D", Consumption::Stopped);
     let since = now(&c);
     cast(&mut c, "A", 60, 50_000);
     post(&mut c, "A", Some("D"), 60, 50_000);
     c.run_for(60 * SECOND);
-    assert!(asked(&c, "A", "D", since).len() >= 20);
+    assert!(credit_requests(&c, "A", "D", since).len() >= 20);
     assert_eq!(total(&c, Sum::Delivered("D"), since), 2 * MAX);
 }
 
-/// All that B sent and announced is lost in a one-way cut; its request for credit is reliable, and
-/// arrives when the cut ends, at a receiver that knows of nothing that is missing.
-fn a_request_that_a_cut_held_up_grants_nothing_for_a_lost_tail() {
+/// A one-way partition drops everything that B sends and announces. B's credit request is reliable
+/// and arrives after healing, when the receiver knows of no missing message.
+fn delayed_credit_request_grants_nothing_for_lost_bytes() {
     for tenths in 170..180 {
         let mut c = group(udp(), &["A", "B"]);
         let since = now(&c);
@@ -126,8 +127,9 @@ fn a_request_that_a_cut_held_up_grants_nothing_for_a_lost_tail() {
             c.run_for(ms(20));
             assert!(c.now().since(Time::ZERO) < 60 * SECOND);
         }
-        // At no moment: the first message that is sent with such a grant shows what is missing.
+        // The check covers the whole run, because the first message sent on such a grant would
+        // reveal the gap and repair it.
         let ahead = lead(&c, Sum::Granted("A", "B"), Sum::Taken("A"), since);
-        assert_eq!(ahead, 0, "granted what nobody has taken");
+        assert_eq!(ahead, 0, "granted credit for unconsumed messages");
     }
 }

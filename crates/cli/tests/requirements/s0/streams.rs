@@ -1,27 +1,27 @@
-//! S0-17, S0-20, S0-26: what is asked of connections, and of the sender as a receiver.
+//! S0-17, S0-20, S0-26: TCP connections, and the sender as a receiver of its own multicasts.
 
 use super::*;
 use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::protocols::discovery::TcpPingConfig;
 use rgroups_core::protocols::transport::TcpConfig;
 use rgroups_core::{Command, Cx, GroupChange, Interests, Protocol, Rng, Spec};
-use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Consumption;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 crate::tests![
-    connections_are_made_when_there_is_something_to_send_and_once_for_each_pair => "S0-17";
+    connections_open_on_demand_once_per_pair => "S0-17";
     a_slow_consumer_at_the_sender_throttles_it => "S0-17";
-    messages_without_own_copy_do_not_wait_for_the_sender => "S0-17";
+    messages_without_loopback_ignore_the_senders_consumer => "S0-17";
     connections_that_break_lose_nothing => "S0-20";
-    a_member_that_reads_nothing_does_not_block_the_others => "S0-26";
+    paused_member_does_not_block_other_receivers => "S0-26";
 ];
 
-/// Who is where; known to all before anything is sent.
+/// The address of each member, filled in before anything is sent.
 type Directory = Arc<Mutex<Vec<(Uuid, SocketAddr)>>>;
 
-/// Sends what it is given, to everybody in the directory.
+/// A protocol that registers all addresses of the directory and passes each message down.
 #[derive(Debug)]
 struct Shout(Directory);
 
@@ -47,33 +47,33 @@ impl Protocol for Shout {
     }
 }
 
-/// How many connections each has.
+/// Returns the number of connections of each member.
 fn connections(c: &mut Cluster) -> Vec<usize> {
     let since = now(c);
     c.sample();
-    let of = |f: &Fact| match f.what {
+    let of = |f: &Fact| match f.event {
         EventKind::Handles { connections, .. } => Some(connections),
         _ => None,
     };
     c.history().facts[since..].iter().filter_map(of).collect()
 }
 
-fn connections_are_made_when_there_is_something_to_send_and_once_for_each_pair() {
-    let places = rgroups_sim::cluster::transport_addresses(4);
+fn connections_open_on_demand_once_per_pair() {
+    let addresses = rgroups_sim::cluster::transport_addresses(4);
     let directory = Directory::default();
     let known = directory.clone();
     let shout = ProtocolConfig::custom("SHOUT", move || Shout(known.clone()));
     let discovery = TcpPingConfig {
-        initial_hosts: places.iter().copied().map(Into::into).collect(),
+        initial_hosts: addresses.iter().copied().map(Into::into).collect(),
         ..TcpPingConfig::default()
     };
     let plan = StackPlan::new([TcpConfig::default().into(), discovery.into(), shout]);
     let mut c = Cluster::new(Settings { sampling: None, ..Settings::new(1, plan) });
     let names = ["A", "B", "C", "D"];
     names.iter().for_each(|n| c.start(n));
-    *directory.lock().expect("no panic") = names.iter().map(|n| id(&c, n)).zip(places).collect();
+    *directory.lock().expect("no panic") = names.iter().map(|n| id(&c, n)).zip(addresses).collect();
     c.run_for(10 * SECOND);
-    assert_eq!(connections(&mut c), [0, 0, 0, 0], "nobody had anything to send");
+    assert_eq!(connections(&mut c), [0, 0, 0, 0], "no connection before the first send");
     send(&mut c, "A", None, 100);
     c.run_for(SECOND);
     assert_eq!(connections(&mut c), [3, 1, 1, 1], "A-B, A-C, A-D");
@@ -86,28 +86,28 @@ fn connections_are_made_when_there_is_something_to_send_and_once_for_each_pair()
     }
     for n in names {
         let distinct: BTreeSet<MessageId> = delivered(&c, n).into_iter().collect();
-        assert_eq!(distinct.len(), 9, "{n} has what all sent");
+        assert_eq!(distinct.len(), 9, "{n} must deliver all messages");
     }
 }
 
-/// A's own call waits, so it grants itself one more maximum ahead, and no more.
+/// A's own send is waiting, so A grants itself an overdraft of one `max_credits`, and no more.
 fn a_slow_consumer_at_the_sender_throttles_it() {
     let mut c = group(udp(), &["A", "B"]);
     let since = now(&c);
-    c.appetite("A", Appetite::Nothing);
+    c.consumption("A", Consumption::Stopped);
     cast(&mut c, "A", 100, 50_000);
     c.run_for(20 * SECOND);
-    assert_eq!(total(&c, Sum::Taken("B"), since), 2 * MAX, "B would take more");
-    c.appetite("A", Appetite::Rate(100_000));
+    assert_eq!(total(&c, Sum::Taken("B"), since), 2 * MAX, "B is limited by A's consumer");
+    c.consumption("A", Consumption::Rate(100_000));
     c.run_for(20 * SECOND);
     assert_eq!(lead(&c, Sum::Taken("B"), Sum::Taken("A"), since), 2 * MAX);
     let taken = total(&c, Sum::Taken("B"), since);
     assert!((3 * MAX..=4 * MAX).contains(&taken), "{taken}");
 }
 
-fn messages_without_own_copy_do_not_wait_for_the_sender() {
+fn messages_without_loopback_ignore_the_senders_consumer() {
     let mut c = group(udp(), &["A", "B"]);
-    c.appetite("A", Appetite::Nothing);
+    c.consumption("A", Consumption::Stopped);
     let m = Outgoing { loopback: false, ..Outgoing::new(None, 50_000) };
     let sent: Vec<MessageId> =
         (0..10 * MAX / 50_000).map(|_| c.send("A", &m).expect("A runs")).collect();
@@ -115,7 +115,7 @@ fn messages_without_own_copy_do_not_wait_for_the_sender() {
     assert_eq!(account(&c, "A", Pool::Multicast, "A").balance, MAX);
 }
 
-/// The connections of A are reset at 50 random moments of a stream of multicasts.
+/// A's connections are reset at 50 random points during a stream of multicasts.
 fn connections_that_break_lose_nothing() {
     let messages = crate::amount(2_000, 10_000, "messages");
     let mut c = group(tcp(3), &["A", "B", "C"]);
@@ -138,23 +138,23 @@ fn connections_that_break_lose_nothing() {
     for n in ["B", "C"] {
         assert_eq!(delivered(&c, n), sent, "{n}: all, in order, once");
     }
-    assert_eq!(c.view("A").map(|v| v.id), before, "nobody was excluded for it");
+    assert_eq!(c.view("A").map(|v| v.id), before, "the view must not change");
 }
 
-/// D's process stands still, and with it its sockets; the kernels hold less than the credit.
-fn a_member_that_reads_nothing_does_not_block_the_others() {
+/// D is paused and does not read its sockets, whose buffers are smaller than the credit.
+fn paused_member_does_not_block_other_receivers() {
     let mut c = group(tcp(4), &["A", "B", "C", "D"]);
     c.freeze("D");
     let since = now(&c);
     cast(&mut c, "A", 20, 100_000);
     c.run_for(ms(500));
     for n in ["B", "C"] {
-        assert_eq!(total(&c, Sum::Taken(n), since), MAX, "{n} has what there is credit for");
+        assert_eq!(total(&c, Sum::Taken(n), since), MAX, "{n} receives all that the credit covers");
     }
     assert_eq!(total(&c, Sum::Admitted("A"), since), MAX);
     let unicast = send(&mut c, "A", Some("B"), 500_000);
     c.run_for(ms(100));
-    assert!(delivered(&c, "B").contains(&unicast), "and what is for B alone");
+    assert!(delivered(&c, "B").contains(&unicast), "unicasts to B are not blocked");
     c.resume("D");
     assert!(c.run_until(10 * SECOND, |c| total(c, Sum::Taken("D"), since) == 2 * MAX));
 }

@@ -1,5 +1,5 @@
-//! One member by itself: its reliable multicast and its STABLE between a floor that stands for the
-//! network and a top that stands for the application. What it receives is exactly what a test says.
+//! A single member with only reliable multicast and STABLE, between stubs for the network and the
+//! application. The test controls every message that it receives.
 
 use bytes::Bytes;
 use rgroups_core::protocols::reliable::{Nakack2Config, ReliableMulticast};
@@ -17,21 +17,21 @@ use rgroups_core::{
 };
 use std::sync::Arc;
 
-/// A tagged identity; ordered like the numbers.
+/// Returns a UUID that advertises reference digests. These UUIDs sort by `n`.
 pub(crate) fn tagged(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }
 
-/// A view of the tagged members 1 to `n`.
+/// Returns a view of the tagged members 1 to `n`.
 pub(crate) fn view_of(n: u64) -> Arc<View> {
     let members: Vec<Uuid> = (1..=n).map(tagged).collect();
     Arc::new(View::new(1, members[0], members))
 }
 
 #[derive(Debug)]
-struct Floor;
+struct NetworkStub;
 
-impl Protocol for Floor {
+impl Protocol for NetworkStub {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, ..Interests::default() };
         let provides: &[Facility] = &[Facility::Transport];
@@ -67,9 +67,9 @@ impl Protocol for Floor {
 }
 
 #[derive(Debug)]
-struct Top;
+struct ApplicationStub;
 
-impl Protocol for Top {
+impl Protocol for ApplicationStub {
     fn spec(&self) -> Spec {
         let (provides, interests): (&[Facility], _) = (&[], Interests::default());
         Spec { name: "TOP", id: None, interests, provides, needs_below: &[], needs_above: &[] }
@@ -82,7 +82,7 @@ impl Protocol for Top {
     }
 }
 
-/// The member.
+/// The member's stack, its virtual clock and its sent messages.
 pub(crate) struct Lone {
     pub(crate) stack: Stack,
     pub(crate) now: Time,
@@ -92,12 +92,12 @@ pub(crate) struct Lone {
 const LAYERS: usize = 4;
 
 impl Lone {
-    /// The tagged member `me` of `view`.
+    /// Creates the tagged member `me` of `view`.
     pub(crate) fn new(me: u64, view: &Arc<View>, stable: StableConfig) -> Self {
         Self::with_windows(me, view, stable, &Digest::default())
     }
 
-    /// The same, with windows of the others that stand where the digest says.
+    /// Like `new`, with the receive windows initialised from a digest.
     pub(crate) fn with_windows(
         me: u64,
         view: &Arc<View>,
@@ -106,10 +106,10 @@ impl Lone {
     ) -> Self {
         let reliable = Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() };
         let layers: Vec<Box<dyn Protocol>> = vec![
-            Box::new(Floor),
+            Box::new(NetworkStub),
             Box::new(ReliableMulticast::new(reliable)),
             Box::new(Stable::new(stable)),
-            Box::new(Top),
+            Box::new(ApplicationStub),
         ];
         let env = Env {
             local: tagged(me),
@@ -143,7 +143,7 @@ impl Lone {
         Self { stack, now, sent: Vec::new() }
     }
 
-    /// Its application multicasts.
+    /// Multicasts a message of `bytes` bytes from the application.
     pub(crate) fn cast(&mut self, bytes: usize) {
         let message = wire::Message::multicast(Body::bytes(vec![7u8; bytes]));
         let send = rgroups_core::types::send::SendRequest {
@@ -156,7 +156,7 @@ impl Lone {
         self.stack.submit(self.now, Command::Send(send));
     }
 
-    /// A message of `from` arrives.
+    /// Injects a message from `from`.
     pub(crate) fn arrive(&mut self, from: Uuid, mut m: wire::Message) {
         m.src = Some(from.into());
         let (multicast, body) = (m.is_multicast(), FrameBody::Single(m));
@@ -164,15 +164,15 @@ impl Lone {
         self.stack.receive(self.now, NetEvent::Frame { frame, from: None });
     }
 
-    /// The multicast of this number of `from` arrives.
+    /// Injects the multicast of `from` with this seqno.
     pub(crate) fn arrive_numbered(&mut self, from: Uuid, seqno: i64) {
         let header = Header::NakAck(NakAckHeader::Msg(seqno));
         let m = wire::Message::multicast(Body::bytes("x")).with_header(ProtId::NAKACK2, header);
         self.arrive(from, m);
     }
 
-    /// `from` asks for number `seqno` of `of`.
-    pub(crate) fn asked_for(&mut self, from: Uuid, of: Uuid, seqno: i64) {
+    /// Injects a request from `from` to retransmit message `seqno` of `of`.
+    pub(crate) fn arrive_xmit_request(&mut self, from: Uuid, of: Uuid, seqno: i64) {
         let list: SeqnoList = [seqno].into_iter().collect();
         let header = Header::NakAck(NakAckHeader::XmitReq(Some(of.into())));
         let to = self.stack.local();
@@ -182,9 +182,9 @@ impl Lone {
         self.arrive(from, m);
     }
 
-    /// Time passes.
-    pub(crate) fn run(&mut self, how_long: Duration) {
-        let end = self.now + how_long;
+    /// Advances virtual time.
+    pub(crate) fn run(&mut self, duration: Duration) {
+        let end = self.now + duration;
         self.stack.end_turn(self.now);
         while let Some(at) = self.stack.poll_deadline().filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -203,14 +203,14 @@ impl Lone {
         }
     }
 
-    /// What it sent since the last call.
+    /// Returns the messages sent since the last call.
     pub(crate) fn sent(&mut self) -> Vec<wire::Message> {
         self.stack.end_turn(self.now);
         self.collect();
         std::mem::take(&mut self.sent)
     }
 
-    /// The gauge of this name.
+    /// Returns the sum of all gauges with this name.
     pub(crate) fn gauge(&self, name: &str) -> u64 {
         let mut sum = 0;
         self.stack.inspect(&mut |_, n, value| {
@@ -221,12 +221,12 @@ impl Lone {
         sum
     }
 
-    /// Everything of `of` up to here is gone, up to here delivered, and the highest received.
+    /// Returns the highest purged, delivered and received seqnos of sender `of`.
     pub(crate) fn window(&self, of: Uuid) -> (i64, i64, i64) {
         use rgroups_core::stack::query::WindowKind;
-        let answers = self.stack.ask_all(|reply| Query::Windows(reply));
-        let lists = answers.into_iter();
+        let replies = self.stack.ask_all(|reply| Query::Windows(reply));
+        let lists = replies.into_iter();
         let mine = lists.flatten().find(|w| w.peer == of && w.kind == WindowKind::Multicast);
-        mine.map(|w| (w.low, w.delivered, w.received)).expect("there is a window")
+        mine.map(|w| (w.low, w.delivered, w.received)).expect("the sender has a window")
     }
 }

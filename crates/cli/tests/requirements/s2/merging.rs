@@ -1,5 +1,5 @@
-//! Digests in a merge: each member answers for itself, each part hands in a digest with names, and the
-//! merged view comes with one that refers to it.
+//! Digests in a merge: each member reports its own entry, each partition submits a full digest, and
+//! the merged view carries a reference digest.
 
 use super::*;
 use rgroups_core::wire::{DigestKind, Encode, RefDigest, View, ViewId, ViewKind};
@@ -7,16 +7,16 @@ use rgroups_sim::history::EventKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 crate::tests![
-    each_part_hands_in_the_digest_of_all_its_members => "S2-2", "S2-14";
-    each_member_answers_with_its_own_entry_alone => "S2-3", "S2-13";
-    windows_go_on_where_their_senders_are => "S2-4";
-    who_does_not_answer_is_not_in_the_view_that_is_handed_in => "S2-14";
+    each_partition_submits_the_digest_of_all_its_members => "S2-2", "S2-14";
+    each_member_responds_with_only_its_own_entry => "S2-3", "S2-13";
+    windows_resume_at_the_senders_seqnos_after_a_merge => "S2-4";
+    silent_member_is_left_out_of_the_merge_response => "S2-14";
     a_merged_view_names_each_member_once => "S2-15";
 ];
 
 const ALL: [&str; 4] = ["A", "B", "C", "D"];
 
-/// Two parts that have both sent something, before and after they were split.
+/// Returns two partitions whose members have sent messages before and during the partition.
 fn split() -> Cluster {
     let mut c = group(reporting_after(1_000_000), &ALL);
     for n in ALL {
@@ -49,39 +49,39 @@ fn members(v: &ViewDigest) -> &[rgroups_core::wire::Address] {
     }
 }
 
-fn each_part_hands_in_the_digest_of_all_its_members() {
+fn each_partition_submits_the_digest_of_all_its_members() {
     let c = merged();
-    let answers = view_digests(&c, GmsKind::MergeRsp);
-    assert!(!answers.is_empty());
-    for (from, _, answer) in answers {
-        let part = if ["A", "B"].contains(&from.as_str()) { ["A", "B"] } else { ["C", "D"] };
-        let Some(DigestKind::Full(digest)) = &answer.digest else { panic!("{answer:?}") };
+    let responses = view_digests(&c, GmsKind::MergeRsp);
+    assert!(!responses.is_empty());
+    for (from, _, response) in responses {
+        let subgroup = if ["A", "B"].contains(&from.as_str()) { ["A", "B"] } else { ["C", "D"] };
+        let Some(DigestKind::Full(digest)) = &response.digest else { panic!("{response:?}") };
         let named: Vec<_> = digest.entries.iter().map(|(m, _)| m.uuid()).collect();
-        assert_eq!(named, part.map(|n| Some(id(&c, n))));
-        assert_eq!(members(&answer).len(), 2);
-        // Views take numbers too: no fewer than what was sent.
+        assert_eq!(named, subgroup.map(|n| Some(id(&c, n))));
+        assert_eq!(members(&response).len(), 2);
+        // Views also consume seqnos, so the message counts are only lower bounds.
         let least: BTreeMap<&str, i64> = [("A", 13), ("B", 15), ("C", 17), ("D", 19)].into();
-        for ((_, pair), name) in digest.entries.iter().zip(part) {
+        for ((_, pair), name) in digest.entries.iter().zip(subgroup) {
             assert!(pair.delivered >= least[name], "{name}: {pair:?}");
         }
     }
 }
 
-fn each_member_answers_with_its_own_entry_alone() {
+fn each_member_responds_with_only_its_own_entry() {
     let c = merged();
-    let answers = view_digests(&c, GmsKind::GetDigestRsp);
-    let from: BTreeSet<&str> = answers.iter().map(|(from, _, _)| from.as_str()).collect();
-    assert_eq!(from, ["B", "D"].into(), "the speakers ask, the others answer");
-    for (from, _, answer) in &answers {
-        let Some(DigestKind::Full(digest)) = &answer.digest else { panic!("{answer:?}") };
+    let responses = view_digests(&c, GmsKind::GetDigestRsp);
+    let from: BTreeSet<&str> = responses.iter().map(|(from, _, _)| from.as_str()).collect();
+    assert_eq!(from, ["B", "D"].into(), "only non-coordinators respond");
+    for (from, _, response) in &responses {
+        let Some(DigestKind::Full(digest)) = &response.digest else { panic!("{response:?}") };
         let named: Vec<_> = digest.entries.iter().map(|(m, _)| m.uuid()).collect();
         assert_eq!(named, [Some(id(&c, from))]);
-        assert!(answer.view.is_none());
+        assert!(response.view.is_none());
     }
 }
 
-/// Nothing begins at 0 again, and nothing comes twice.
-fn windows_go_on_where_their_senders_are() {
+/// No window restarts at 0, and no message is delivered twice.
+fn windows_resume_at_the_senders_seqnos_after_a_merge() {
     let mut c = merged();
     for n in ALL {
         cast(&mut c, n, 2, 500);
@@ -95,37 +95,37 @@ fn windows_go_on_where_their_senders_are() {
         }
     }
     for at in ALL {
-        let life = c.life(at);
-        let mut given = BTreeSet::new();
-        for f in c.history().facts.iter().filter(|f| f.life == life) {
-            if let EventKind::Delivered { message, .. } = &f.what {
-                assert!(given.insert(*message), "{at} got {message:?} twice");
+        let incarnation = c.incarnation(at);
+        let mut delivered_once = BTreeSet::new();
+        for f in c.history().facts.iter().filter(|f| f.incarnation == incarnation) {
+            if let EventKind::Delivered { message, .. } = &f.event {
+                assert!(delivered_once.insert(*message), "{at} got {message:?} twice");
             }
         }
     }
 }
 
-fn who_does_not_answer_is_not_in_the_view_that_is_handed_in() {
+fn silent_member_is_left_out_of_the_merge_response() {
     let mut c = split();
     rule(&mut c, Some("D"), ("GMS", "GET_DIGEST_RSP"), Action::Drop);
     c.heal();
     let three = |c: &Cluster| c.view("A").is_some_and(|v| v.is_merge() && v.contains(id(c, "C")));
     assert!(c.run_until(180 * SECOND, three));
     let d = id(&c, "D");
-    let handed_in = view_digests(&c, GmsKind::MergeRsp);
+    let submitted = view_digests(&c, GmsKind::MergeRsp);
     let installed = view_digests(&c, GmsKind::InstallMergeView);
-    let of_c = handed_in.iter().filter(|(from, _, _)| from == "C").chain(&installed);
+    let of_c = submitted.iter().filter(|(from, _, _)| from == "C").chain(&installed);
     let mut seen = 0;
     for (_, _, v) in of_c {
         assert!(members(v).iter().all(|m| m.uuid() != Some(d)), "{v:?}");
-        let digest = v.resolved_digest().expect("it can be read alone");
+        let digest = v.resolved_digest().expect("self-contained");
         assert!(digest.entries.iter().all(|(m, _)| m.uuid() != Some(d)));
         seen += 1;
     }
     assert!(seen > 0);
 }
 
-/// How often the identity of `m` stands in the bytes.
+/// Counts the occurrences of the UUID `m` in `bytes`.
 fn times(bytes: &[u8], m: Uuid) -> usize {
     let body = [m.lsb.to_be_bytes(), m.msb.to_be_bytes()].concat();
     bytes.windows(body.len()).filter(|w| *w == body).count()
@@ -134,26 +134,27 @@ fn times(bytes: &[u8], m: Uuid) -> usize {
 fn a_merged_view_names_each_member_once() {
     let c = merged();
     let of_kind = |k: &&Kept| gms(&k.message).is_some_and(|h| h.kind == GmsKind::InstallMergeView);
-    let sent = kept(&c).iter().find(of_kind).expect("one part is told");
+    let sent = kept(&c).iter().find(of_kind).expect("the merged view is sent");
     let bytes = sent.message.body.as_bytes().expect("a payload");
-    let read = ViewDigest::from_bytes(bytes.clone()).expect("it can be read alone");
+    let read = ViewDigest::from_bytes(bytes.clone()).expect("self-contained");
     assert!(matches!(read.digest, Some(DigestKind::Reference(_))), "{read:?}");
     let Some(ViewKind::Full(view)) = &read.view else { panic!("a view") };
     for n in ALL {
         let m = id(&c, n);
-        // The creator also stands in the view's id.
+        // The creator also appears in the view id.
         let expected = 1 + usize::from(view.id.creator.uuid() == Some(m));
         assert_eq!(times(bytes, m), expected, "{n}");
     }
 
-    // The same with a hundred members in two parts.
+    // Repeats the check with 100 members in two partitions.
     let all: Vec<Uuid> = (1..=100).map(super::lone::tagged).collect();
-    let part = |range: std::ops::Range<usize>| View {
+    let subgroup = |range: std::ops::Range<usize>| View {
         id: ViewId { creator: all[range.start].into(), id: 7 },
         members: Some(all[range].iter().map(|m| (*m).into()).collect()),
         subgroups: None,
     };
-    let merged = View { subgroups: Some(vec![part(0..60), part(60..100)]), ..part(0..100) };
+    let merged =
+        View { subgroups: Some(vec![subgroup(0..60), subgroup(60..100)]), ..subgroup(0..100) };
     let digest = RefDigest { seqnos: vec![SeqnoPair { delivered: 9, received: 9 }; 100] };
     let bytes = ViewDigest::view_and_reference(merged, digest).to_bytes();
     let counts = all.iter().map(|m| times(&bytes, *m));

@@ -1,5 +1,4 @@
-//! S2: digests. What the tests of its parts share: groups in virtual time, and the messages that
-//! they exchange, taken from the wire.
+//! S2: digests. Shared helpers for simulated groups and the messages captured from their network.
 
 pub(crate) mod lone;
 mod merging;
@@ -17,7 +16,7 @@ use rgroups_sim::census::Kept;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
-/// All of them.
+/// Returns all S2 tests of the submodules.
 pub(crate) fn tests() -> Vec<crate::Test> {
     let parts = [
         types::tests(),
@@ -32,7 +31,7 @@ pub(crate) fn tests() -> Vec<crate::Test> {
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// The stack over datagrams, which reports after so many bytes.
+/// Returns the UDP stack with this `STABLE.max_bytes` and fast merging.
 pub(crate) fn reporting_after(bytes: u64) -> StackPlan {
     StackPlan::udp()
         .with("STABLE", "max_bytes", &bytes.to_string())
@@ -40,7 +39,7 @@ pub(crate) fn reporting_after(bytes: u64) -> StackPlan {
         .with("MERGE3", "max_interval", "5000")
 }
 
-/// Members of these names, all in one view.
+/// Starts the named members and waits for the common view.
 pub(crate) fn group(plan: StackPlan, names: &[&str]) -> Cluster {
     let settings = Settings { sampling: None, keep_lines: false, ..Settings::new(1, plan) };
     let mut c = Cluster::new(settings);
@@ -52,19 +51,19 @@ pub(crate) fn group(plan: StackPlan, names: &[&str]) -> Cluster {
     c
 }
 
-/// Whether these are the view of each of them.
+/// Returns whether each of the named members has a view of `names.len()` members.
 pub(crate) fn is_whole(c: &Cluster, names: &[&str]) -> bool {
     names.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == names.len()))
 }
 
 pub(crate) fn id(c: &Cluster, name: &str) -> Uuid {
-    c.history().id(c.life(name).expect("it runs"))
+    c.history().id(c.incarnation(name).expect("the member is running"))
 }
 
-/// The sum of all gauges of this name at `of`.
+/// Returns the sum of all gauges with this name at `of`.
 pub(crate) fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
     let mut sum = 0;
-    c.node(of).expect("it runs").stack().inspect(&mut |_, n, value| {
+    c.node(of).expect("the member is running").stack().inspect(&mut |_, n, value| {
         if n == name {
             sum += value;
         }
@@ -72,28 +71,29 @@ pub(crate) fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
     sum
 }
 
-/// What `at` has of the multicasts of `of`.
+/// Returns the digest entry of member `at` for sender `of`.
 fn marks(c: &Cluster, at: &str, of: &str) -> SeqnoPair {
     let of = id(c, of);
-    match c.node(at).expect("it runs").stack().ask(|reply| Query::DigestOf(of, reply)) {
+    match c.node(at).expect("the member is running").stack().ask(|reply| Query::DigestOf(of, reply))
+    {
         Some(d) => d.get(of).expect("a member"),
         _ => panic!("no digest"),
     }
 }
 
-/// `from` multicasts `times` messages of `bytes`.
+/// Multicasts `times` messages of `bytes` bytes from `from`.
 pub(crate) fn cast(c: &mut Cluster, from: &str, times: u64, bytes: usize) {
     for _ in 0..times {
-        c.send(from, &Outgoing::new(None, bytes)).expect("it runs");
+        c.send(from, &Outgoing::new(None, bytes)).expect("the member is running");
     }
 }
 
-/// What was kept of the wire, with the names of both ends.
+/// Returns the messages captured from the network.
 fn kept(c: &Cluster) -> &[Kept] {
     c.network().census().expect("kept").kept()
 }
 
-/// From where to where these went.
+/// Returns the names of the sender and the receiver of a captured message.
 fn way(c: &Cluster, k: &Kept) -> (String, String) {
     let name = |host| c.names().find(|n| c.host(n) == Some(host)).expect("a host").to_owned();
     (name(k.from), name(k.to))
@@ -113,24 +113,26 @@ fn stable(m: &Message) -> Option<StableKind> {
     }
 }
 
-/// Views and digests in the GMS messages of this kind, each read by itself.
+/// Returns the sender, receiver and payload of the GMS messages of this kind, each decoded without
+/// context.
 fn view_digests(c: &Cluster, kind: GmsKind) -> Vec<(String, String, ViewDigest)> {
     let of_kind = kept(c).iter().filter(|k| gms(&k.message).is_some_and(|h| h.kind == kind));
     let with_payload = of_kind.filter_map(|k| {
         let bytes = k.message.body.as_bytes()?.clone();
         let (from, to) = way(c, k);
-        Some((from, to, ViewDigest::from_bytes(bytes).expect("it can be read alone")))
+        Some((from, to, ViewDigest::from_bytes(bytes).expect("self-contained")))
     });
     with_payload.collect()
 }
 
-/// What travels of this protocol and kind between these is dropped or delayed.
-fn rule(c: &mut Cluster, from: Option<&str>, what: (&str, &str), action: Action) {
-    let from = from.map(|n| c.host(n).expect("it was started"));
+/// Applies `action` to the messages of this protocol and kind, optionally only to those from
+/// `from`.
+fn rule(c: &mut Cluster, from: Option<&str>, protocol_and_kind: (&str, &str), action: Action) {
+    let from = from.map(|n| c.host(n).expect("started earlier"));
     let pattern = Pattern {
         from,
-        protocol: Some(what.0.into()),
-        kind: Some(what.1.into()),
+        protocol: Some(protocol_and_kind.0.into()),
+        kind: Some(protocol_and_kind.1.into()),
         ..Pattern::default()
     };
     c.add_rule(Rule::new(pattern, action, None));

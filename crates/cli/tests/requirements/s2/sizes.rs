@@ -1,6 +1,10 @@
-//! What agreement on stability costs on the wire, beside JGroups' form (experiment X8): real members
-//! in views of up to 2,000, most of whose votes are written here. `cargo test -p rgroups-cli --test
-//! requirements bytes_on_the_wire -- --nocapture` prints the table of docs/internals/digests.md.
+//! The wire size of stability messages, compared with JGroups' encoding (experiment X8). Two real
+//! members run in views of up to 2,000, and the test forges the other members' reports. This
+//! command prints the table in docs/internals/digests.md:
+//!
+//! ```text
+//! cargo test -p rgroups-cli --features full --test requirements bytes_on_the_wire -- --nocapture
+//! ```
 
 use super::lone::{Lone, tagged, view_of};
 use super::*;
@@ -11,39 +15,39 @@ use rgroups_core::{Digest, View};
 
 crate::tests![
     bytes_on_the_wire => "S2-11", "S2-18", "S2-20";
-    of_500_alike_but_ten_a_vector_says_little => "S2-20";
+    vector_of_mostly_equal_entries_is_compact => "S2-20";
 ];
 
 const SENT: i64 = 100_000;
 
 fn payload_of(m: &Message) -> StablePayload {
-    let bytes = m.body.as_bytes().expect("our form").clone();
-    StablePayload::from_bytes(bytes).expect("our form")
+    let bytes = m.body.as_bytes().expect("a compact payload").clone();
+    StablePayload::from_bytes(bytes).expect("a compact payload")
 }
 
 fn kind_to(all: &[Message], kind: StableKind, to: u64) -> Option<&Message> {
     all.iter().find(|m| stable(m) == Some(kind) && m.dest == Some(tagged(to).into()))
 }
 
-/// The digest as JGroups writes it, with the address of each member.
+/// Returns the size of the digest in JGroups' encoding, which includes each member's address.
 fn jgroups(view: &View, pairs: &[SeqnoPair]) -> usize {
     let all: Digest = view.members.iter().copied().zip(pairs.iter().copied()).collect();
     all.to_wire().encoded_len()
 }
 
-/// A view of `n` in which everybody has had 100,000 messages of everybody: its coordinator and one
-/// other member, which are real.
+/// A view in which all members have delivered about 100,000 messages from each sender. Only the
+/// coordinator and one other member are real.
 struct Pair {
     view: std::sync::Arc<View>,
     coordinator: Lone,
     member: Lone,
-    /// What everybody has.
+    /// The digest entries, which are equal at all members.
     pairs: Vec<SeqnoPair>,
-    /// The last vector, and its number.
+    /// The number and content of the last stability vector.
     vector: (u64, Vec<SeqnoPair>),
 }
 
-/// What one round took: the report of the member, the vector that it was sent.
+/// The sizes of the member's report and of the vector that it received in one round, in bytes.
 struct Cost {
     report: usize,
     vector: usize,
@@ -54,7 +58,7 @@ impl Pair {
     fn new(n: u64, sent: impl Fn(u64) -> i64) -> Self {
         let view = view_of(n);
         let pair = |m: u64| {
-            // A member's own window begins at 0 and nothing else can move it.
+            // A member's own window starts at 0 and advances only when it sends.
             let delivered = if m <= 2 { 0 } else { sent(m) };
             SeqnoPair { delivered, received: delivered }
         };
@@ -67,8 +71,8 @@ impl Pair {
         Self { view, coordinator, member, pairs, vector }
     }
 
-    /// These multicast once more, and a round follows. The members that are not real report what the
-    /// real one reports.
+    /// Delivers one more multicast from each `active` member and runs a stability round. The forged
+    /// members send the same report as the real one.
     fn round(&mut self, active: impl Iterator<Item = u64>) -> Cost {
         for m in active {
             let pair = &mut self.pairs[m as usize - 1];
@@ -77,11 +81,11 @@ impl Pair {
             self.member.arrive_numbered(tagged(m), pair.delivered);
             self.coordinator.arrive_numbered(tagged(m), pair.delivered);
         }
-        // Both report within two seconds; time does not pass otherwise.
+        // Both members report within two seconds. Time does not advance elsewhere.
         self.member.sent();
         self.member.run(2 * SECOND);
         let sent = self.member.sent();
-        let report = kind_to(&sent, StableKind::Gossip, 1).expect("it reports").clone();
+        let report = kind_to(&sent, StableKind::Gossip, 1).expect("the member reports").clone();
         let changes = match payload_of(&report) {
             StablePayload::Report(changes) => changes,
             StablePayload::Vector { .. } => panic!("a report"),
@@ -94,12 +98,12 @@ impl Pair {
         let sent = self.coordinator.sent();
         let vectors = sent.iter().filter(|m| stable(m) == Some(StableKind::Stability)).count();
         assert_eq!(vectors, self.view.members.len() - 1, "one to each");
-        let vector = kind_to(&sent, StableKind::Stability, 2).expect("the member is told");
+        let vector = kind_to(&sent, StableKind::Stability, 2).expect("the member gets a vector");
         let StablePayload::Vector { number, changes } = payload_of(vector) else {
             panic!("a vector")
         };
         let base = (changes.base() != 0).then_some(self.vector.1.as_slice());
-        let pairs = changes.apply(base, self.pairs.len()).expect("on what the member reported on");
+        let pairs = changes.apply(base, self.pairs.len()).expect("the base is the last vector");
         assert_eq!(pairs, self.pairs);
         self.vector = (number, pairs);
         self.member.arrive(tagged(1), vector.clone());
@@ -117,12 +121,12 @@ fn bytes_on_the_wire() {
         let mut pair = Pair::new(n, |m| SENT + (m as i64 * 7_919) % 2_000);
         let java = jgroups(&pair.view, &pair.pairs);
         let first = pair.round(std::iter::once(3));
-        assert!(first.whole_report, "a fresh view begins with the whole form");
+        assert!(first.whole_report, "the first report of a view must be complete");
         assert!(first.report as u64 <= 6 * n + 4, "{} for {n} members", first.report);
         let tenth = n / 10;
         let some = pair.round((0..tenth).map(|i| 3 + i * 10 % (n - 2)));
         let one = pair.round(std::iter::once(3));
-        // Kind, base, and the number of members.
+        // Bytes for the kind, the base and the member count.
         let head = 4;
         for (cost, active) in [(&some, tenth), (&one, 1)] {
             assert!(!cost.whole_report);
@@ -140,7 +144,7 @@ fn bytes_on_the_wire() {
     }
 }
 
-fn of_500_alike_but_ten_a_vector_says_little() {
+fn vector_of_mostly_equal_entries_is_compact() {
     let odd = |m: u64| m.is_multiple_of(50);
     let mut pair = Pair::new(500, |m| if odd(m) { SENT + m as i64 } else { SENT });
     let java = jgroups(&pair.view, &pair.pairs);

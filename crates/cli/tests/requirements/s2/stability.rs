@@ -1,4 +1,5 @@
-//! STABLE: who reports what in which view, what is kept of it, and what follows.
+//! STABLE: the view that reports refer to, the digests that members retain, and the resulting
+//! purges and requests.
 
 use super::lone::{Lone, tagged, view_of};
 use super::*;
@@ -11,12 +12,12 @@ use rgroups_core::wire::{Body, Changes, Encode, Flags, StablePayload};
 crate::tests![
     a_report_of_the_last_view_is_counted_and_ignored => "S2-1", "S2-19";
     one_digest_is_kept_in_the_whole_group => "S2-8", "S2-21";
-    the_least_delivered_is_purged_and_the_most_received_is_asked_for => "S2-22";
+    stability_purges_min_delivered_and_requests_max_received => "S2-22";
     stability_is_the_most_frequent_use_of_digests => "S2-17";
     all_reports_refer_to_the_view => "S2-11";
 ];
 
-/// The report of C is so late that A is in the next view when it comes.
+/// C's report is delayed until A has installed the next view.
 fn a_report_of_the_last_view_is_counted_and_ignored() {
     let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
     rule(&mut c, Some("C"), ("STABLE", "STABLE_GOSSIP"), Action::Delay(3 * SECOND));
@@ -43,7 +44,7 @@ fn one_digest_is_kept_in_the_whole_group() {
     c.run_for(5 * SECOND);
     let kept: Vec<u64> = names.iter().map(|n| gauge(&c, n, "retained_digests")).collect();
     assert_eq!(kept, [1, 0, 0]);
-    // Numbers alone, to report on.
+    // Vectors hold only seqnos and serve as the base of delta reports.
     let vectors: Vec<u64> = names.iter().map(|n| gauge(&c, n, "retained_vectors")).collect();
     assert_eq!(vectors, [2, 1, 1]);
 }
@@ -59,8 +60,9 @@ fn volume(bytes: u64) -> StableConfig {
     StableConfig { desired_avg_gossip: Duration::ZERO, max_bytes: ByteSize(bytes) }
 }
 
-/// Reports about sender 4: 1 has delivered 10 and received 12, 2 has 8 and 12, 3 has 9 and 9.
-fn the_least_delivered_is_purged_and_the_most_received_is_asked_for() {
+/// For sender 4, member 1 has delivered 10 and received 12, member 2 has 8 and 12, and member 3 has
+/// 9 and 9.
+fn stability_purges_min_delivered_and_requests_max_received() {
     let view = view_of(4);
     let sender = tagged(4);
     let of_sender = |delivered, received| {
@@ -73,7 +75,7 @@ fn the_least_delivered_is_purged_and_the_most_received_is_asked_for() {
         a.arrive_numbered(sender, n);
     }
     assert_eq!(a.window(sender), (0, 10, 12));
-    // Who repeats its report makes the coordinator give its own, which is the last.
+    // A repeated report makes the coordinator add its own, which completes the round.
     for (by, delivered, received) in [(2, 8, 12), (3, 9, 9), (4, 12, 12), (2, 8, 12)] {
         assert_eq!(a.window(sender).0, 0, "nothing is purged before all have reported");
         let report = StablePayload::Report(of_sender(delivered, received));
@@ -81,7 +83,8 @@ fn the_least_delivered_is_purged_and_the_most_received_is_asked_for() {
     }
     assert_eq!(a.window(sender).0, 8, "purged up to the least delivered");
 
-    // Member 3 hears the result twice; what somebody had a round ago and it has not, it asks for.
+    // Member 3 receives the vector twice, and requests the messages that another member had one
+    // round earlier.
     let mut c = Lone::new(3, &view, volume(1_000_000));
     for n in 1..=9 {
         c.arrive_numbered(sender, n);
@@ -93,13 +96,13 @@ fn the_least_delivered_is_purged_and_the_most_received_is_asked_for() {
     }
     assert_eq!(c.window(sender).0, 8);
     c.run(2 * SECOND);
-    let asked = c.sent().into_iter().any(|m| {
+    let requested = c.sent().into_iter().any(|m| {
         matches!(m.headers.get(ProtId::NAKACK2), Some(Header::NakAck(NakAckHeader::XmitReq(_))))
     });
-    assert!(asked, "it asks for 10 to 12");
+    assert!(requested, "member 3 must request 10 to 12");
 }
 
-/// An hour of steady traffic with some coming and going.
+/// Runs an hour of steady traffic with a few joins and leaves.
 fn stability_is_the_most_frequent_use_of_digests() {
     let names = ["A", "B", "C"];
     let mut c = group(reporting_after(4_000_000), &names);
@@ -154,12 +157,13 @@ fn all_reports_refer_to_the_view() {
     assert!(all.len() >= 5 * 4, "{} messages", all.len());
     for k in all {
         let bytes = k.message.body.as_bytes().expect("a BytesMessage").clone();
-        let payload = StablePayload::from_bytes(bytes).expect("our form");
+        let payload = StablePayload::from_bytes(bytes).expect("a compact payload");
         let to = way(&c, k).1;
-        // To one member, whose address says that it understands it; never to the group.
+        // Each message is a unicast to a member whose UUID advertises the capability, never a
+        // multicast.
         assert_eq!(k.message.dest.as_ref().and_then(|d| d.uuid()), Some(id(&c, &to)));
         assert!(k.message.has(Flags::NO_RELIABILITY));
-        assert!(rgroups_core::types::capabilities::refers_to_views(id(&c, &to)));
+        assert!(rgroups_core::types::capabilities::has_reference_digests(id(&c, &to)));
         match (stable(&k.message), payload) {
             (Some(StableKind::Gossip), StablePayload::Report(_)) => assert_eq!(to, "A"),
             (Some(StableKind::Stability), StablePayload::Vector { .. }) => {}

@@ -1,4 +1,4 @@
-//! The digest of a state names its members: it stays true while members come and go.
+//! The digest of a state lists its members, so it remains valid across view changes.
 
 use super::*;
 use rgroups_core::wire::header::{StateTransferHeader, StateTransferKind};
@@ -17,7 +17,7 @@ fn header(m: &Message) -> Option<&StateTransferHeader> {
     }
 }
 
-/// All of a group send a little.
+/// Makes each named member send a few messages.
 fn traffic(c: &mut Cluster, names: &[&str]) {
     for _ in 0..20 {
         for n in names {
@@ -28,12 +28,12 @@ fn traffic(c: &mut Cluster, names: &[&str]) {
 }
 
 fn contents(c: &Cluster, name: &str) -> Vec<MessageId> {
-    let mut all = c.contents(name).expect("it runs").to_vec();
+    let mut all = c.contents(name).expect("the member is running").to_vec();
     all.sort_unstable();
     all
 }
 
-/// C asks A for its state; the answer takes three seconds, in which `meanwhile` happens.
+/// C requests A's state. The response takes three seconds, during which `meanwhile` runs.
 fn state_while(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster {
     let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
     traffic(&mut c, &["A", "B", "C"]);
@@ -43,21 +43,21 @@ fn state_while(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster 
     traffic(&mut c, &["A", "B", "C"]);
     meanwhile(&mut c);
     assert!(c.run_until(60 * SECOND, |c| is_whole(c, after)), "the view changes");
-    let answered = |c: &Cluster| gauge(c, "C", "states_received") > 0;
-    assert!(!answered(&c), "the view changed while the state was on its way");
+    let state_received = |c: &Cluster| gauge(c, "C", "states_received") > 0;
+    assert!(!state_received(&c), "the view must change during the transfer");
     traffic(&mut c, after);
-    assert!(c.run_until(60 * SECOND, answered));
+    assert!(c.run_until(60 * SECOND, state_received));
     c.clear_rules();
     traffic(&mut c, after);
     c.run_for(5 * SECOND);
     c
 }
 
-/// C knows what A knows, each message once, and both are at the same numbers.
+/// Asserts that C has the same messages as A, each once, and the same digest.
 fn agree(c: &Cluster, members: &[&str]) {
     let (a, of_c) = (contents(c, "A"), contents(c, "C"));
     assert!(!a.is_empty() && a.windows(2).all(|w| w[0] != w[1]));
-    assert_eq!(of_c, a, "the state and what came behind it, no more and no less");
+    assert_eq!(of_c, a, "C must have exactly the state and the later messages");
     for of in members {
         assert_eq!(marks(c, "C", of), marks(c, "A", of), "{of}");
     }
@@ -72,8 +72,13 @@ fn the_digest_of_a_state_survives_a_join() {
 fn the_digest_of_a_state_survives_a_leave() {
     let c = state_while(|c| c.leave("B"), &["A", "C"]);
     agree(&c, &["A", "C"]);
-    let left = c.history().lives.iter().find(|l| l.name == "B").expect("it was there").id;
-    match c.node("C").expect("it runs").stack().ask(|reply| Query::DigestOf(left, reply)) {
+    let left = c.history().incarnations.iter().find(|l| l.name == "B").expect("B was a member").id;
+    match c
+        .node("C")
+        .expect("the member is running")
+        .stack()
+        .ask(|reply| Query::DigestOf(left, reply))
+    {
         Some(d) => assert_eq!(d.get(left), None, "nothing of B is left"),
         _ => panic!("no digest"),
     }
@@ -89,6 +94,6 @@ fn a_state_comes_with_the_names_of_its_members() {
     assert!(!digests.is_empty());
     for digest in digests {
         let named: Vec<_> = digest.entries.iter().map(|(m, _)| m.uuid()).collect();
-        assert_eq!(named, ["A", "B", "C"].map(|n| Some(id(&c, n))), "those of the cut");
+        assert_eq!(named, ["A", "B", "C"].map(|n| Some(id(&c, n))), "the members at the cut");
     }
 }

@@ -1,4 +1,4 @@
-//! Two kinds of digests, which cannot be taken for each other.
+//! Reference digests and full digests are distinct types.
 
 use super::lone::{tagged, view_of};
 use rgroups_core::wire::{
@@ -15,11 +15,12 @@ fn pair(n: i64) -> SeqnoPair {
     SeqnoPair { delivered: n, received: n }
 }
 
-/// There is no way from its numbers to members but through the view; a full digest has its own.
+/// A reference digest maps seqnos to members only through its view. A full digest lists its
+/// members.
 fn a_reference_digest_means_nothing_without_its_view() {
     let view = view_of(3);
     let full: Digest = (1..=3).map(|n| (tagged(n), pair(n as i64))).collect();
-    let reference = ReferenceDigest::of(&view, &full).expect("it covers the view");
+    let reference = ReferenceDigest::of(&view, &full).expect("the digest covers the view");
     assert_eq!(reference.resolve(&view).as_ref(), Some(&full));
     let later = View::new(2, tagged(1), view.members.clone());
     assert_eq!(reference.resolve(&later), None, "the same members in another view");
@@ -37,7 +38,7 @@ fn a_count_that_does_not_fit_the_view_is_a_decode_error() {
         assert!(ViewDigest::from_bytes(beside.to_bytes()).is_err(), "{count}");
         let report = StablePayload::Report(Changes::full(&seqnos)).to_bytes();
         let Ok(StablePayload::Report(changes)) = StablePayload::from_bytes(report) else {
-            panic!("it can be read")
+            panic!("the report must decode")
         };
         assert_eq!(changes.apply(None, view.members.len()), None, "{count}");
     }

@@ -1,4 +1,4 @@
-//! Digests and views: joiners get a digest, the others get none.
+//! Digests and views: a joining member gets a digest, and existing members do not.
 
 use super::*;
 use rgroups_core::wire;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 crate::tests![
     existing_members_get_the_view_of_a_join_without_a_digest => "S2-9", "S2-16";
-    a_joiner_begins_where_its_answer_says => "S2-10";
+    joining_member_starts_at_its_join_digest => "S2-10";
     only_merged_views_carry_a_digest => "S2-16";
 ];
 
@@ -25,9 +25,9 @@ fn existing_members_get_the_view_of_a_join_without_a_digest() {
     assert!(views.iter().all(|(_, _, v)| v.view.is_some() && v.digest.is_none()));
 }
 
-/// The numbers of A's application messages, as they went over the wire.
-fn numbers_of(c: &Cluster, sender: &str) -> BTreeMap<MessageId, i64> {
-    let host = c.host(sender).expect("it was started");
+/// Returns the seqnos of the application messages of `sender`, as captured from the network.
+fn seqnos_of(c: &Cluster, sender: &str) -> BTreeMap<MessageId, i64> {
+    let host = c.host(sender).expect("started earlier");
     let from_it = kept(c).iter().filter(|k| k.from == host);
     let numbered = from_it.filter_map(|k| {
         let Some(Header::NakAck(NakAckHeader::Msg(n))) = k.message.headers.get(ProtId::NAKACK2)
@@ -39,9 +39,9 @@ fn numbers_of(c: &Cluster, sender: &str) -> BTreeMap<MessageId, i64> {
     numbered.collect()
 }
 
-/// D joins while A sends. What D is given of A begins right behind the number in its JOIN_RSP, which
-/// is read by itself.
-fn a_joiner_begins_where_its_answer_says() {
+/// D joins while A sends. D must deliver A's messages starting right after the seqno in its
+/// JOIN_RSP, which is decoded without context.
+fn joining_member_starts_at_its_join_digest() {
     let mut c = group(reporting_after(50_000), &["A", "B"]);
     c.start_census_keeping(&["GMS", "NAKACK2"]);
     let traffic = |c: &mut Cluster, times: u32| {
@@ -59,31 +59,31 @@ fn a_joiner_begins_where_its_answer_says() {
     traffic(&mut c, 50);
     c.run_for(2 * SECOND);
 
-    let is_answer = |k: &&Kept| gms(&k.message).is_some_and(|h| h.kind == GmsKind::JoinRsp);
-    let answer = kept(&c).iter().find(is_answer).expect("D was answered");
-    let bytes = answer.message.body.as_bytes().expect("a payload").clone();
-    let answer = JoinRsp::from_bytes(bytes).expect("it can be read alone");
-    let (view, digest) = (answer.view.expect("in"), answer.digest.expect("with a digest"));
+    let is_response = |k: &&Kept| gms(&k.message).is_some_and(|h| h.kind == GmsKind::JoinRsp);
+    let response = kept(&c).iter().find(is_response).expect("D got a join response");
+    let bytes = response.message.body.as_bytes().expect("a payload").clone();
+    let response = JoinRsp::from_bytes(bytes).expect("self-contained");
+    let (view, digest) = (response.view.expect("in"), response.digest.expect("with a digest"));
     let full = digest.resolve(view.members()).expect("one pair for each member of its own view");
     let a = id(&c, "A");
     let begins = full.entries.iter().find(|(m, _)| m.uuid() == Some(a)).expect("A").1.delivered;
 
-    let numbers = numbers_of(&c, "A");
-    let life = c.life("D");
-    let given: Vec<i64> = c
+    let seqnos = seqnos_of(&c, "A");
+    let incarnation = c.incarnation("D");
+    let received: Vec<i64> = c
         .history()
         .facts
         .iter()
-        .filter(|f| f.life == life)
-        .filter_map(|f| match &f.what {
-            EventKind::Delivered { message, from, .. } if *from == a => Some(numbers[message]),
+        .filter(|f| f.incarnation == incarnation)
+        .filter_map(|f| match &f.event {
+            EventKind::Delivered { message, from, .. } if *from == a => Some(seqnos[message]),
             _ => None,
         })
         .collect();
-    let mut behind: Vec<i64> = numbers.values().copied().filter(|n| *n > begins).collect();
-    behind.sort_unstable();
-    assert!(begins > 0 && !behind.is_empty());
-    assert_eq!(given, behind, "all of A behind {begins}, in order, once each");
+    let mut later: Vec<i64> = seqnos.values().copied().filter(|n| *n > begins).collect();
+    later.sort_unstable();
+    assert!(begins > 0 && !later.is_empty());
+    assert_eq!(received, later, "all of A's messages after {begins}, in order, once each");
 }
 
 fn only_merged_views_carry_a_digest() {

@@ -1,5 +1,4 @@
-//! The edge alone, without a network: its limits, where at the limit passes and one beyond does
-//! not, and the form of what it sends.
+//! Tests of the edge without a network: its exact limits, and the format of its output.
 
 use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
 use crate::node::frames::Packet;
@@ -30,12 +29,14 @@ fn config() -> LinkConfig {
     }
 }
 
-/// Links of which the one with port 1 stands.
+/// Returns links with an open connection to port 1.
 fn connected() -> (Links, Out, ConnId) {
     let mut out = Out { tracing: true, ..Out::default() };
     let mut links = Links::new(Port::Transport, at(9), config());
     links.connect(Time::ZERO, at(1), &mut out);
-    let Some(RawOp::Connect { conn, .. }) = out.raw.pop_front() else { panic!("it connects") };
+    let Some(RawOp::Connect { conn, .. }) = out.raw.pop_front() else {
+        panic!("expected a connect")
+    };
     links.on_event(Time::ZERO, RawEvent::Connected { conn }, &mut out, &mut |_| {});
     let handshake = 15;
     let written = RawEvent::Written { conn, bytes: handshake };
@@ -51,7 +52,13 @@ fn sent(out: &mut Out) -> usize {
 }
 
 #[test]
-fn bytes_on_their_way_to_a_peer_are_bounded() {
+fn outgoing_connection_is_counted() {
+    let (_, out, _) = connected();
+    assert_eq!(out.counters.made, 1);
+}
+
+#[test]
+fn send_queue_per_peer_is_bounded() {
     let (mut links, mut out, conn) = connected();
     let frame = |n: usize| Bytes::from(std::vec![0; n]);
     links.send(Time::ZERO, at(1), frame(5_000), &mut out);
@@ -70,7 +77,7 @@ fn bytes_on_their_way_to_a_peer_are_bounded() {
 }
 
 #[test]
-fn peers_that_do_not_say_who_they_are_are_bounded() {
+fn connections_without_handshake_are_bounded() {
     let mut out = Out::default();
     let mut links = Links::new(Port::Transport, at(9), config());
     for n in 0..3 {
@@ -98,7 +105,7 @@ fn peers_are_bounded() {
 }
 
 #[test]
-fn a_stranger_that_claims_our_own_address_is_closed() {
+fn handshake_with_the_local_address_is_rejected() {
     let mut out = Out::default();
     let mut links = Links::new(Port::Transport, at(9), config());
     let conn = ConnId(RawOp::ACCEPTED);
@@ -123,11 +130,13 @@ fn frame(route: Route, payloads: &[usize]) -> OutFrame {
 }
 
 #[test]
-fn a_datagram_is_at_most_as_large_as_udp_allows() {
+fn oversized_datagram_is_dropped() {
     let mut out = Out::default();
     let mut edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
     edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[0])), &mut out);
-    let Some(RawOp::Datagram { bytes, .. }) = out.raw.pop_front() else { panic!("it is sent") };
+    let Some(RawOp::Datagram { bytes, .. }) = out.raw.pop_front() else {
+        panic!("expected a datagram")
+    };
     let largest = MAX_DATAGRAM - bytes.len();
     edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[largest])), &mut out);
     edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[largest + 1])), &mut out);
@@ -135,7 +144,7 @@ fn a_datagram_is_at_most_as_large_as_udp_allows() {
 }
 
 #[test]
-fn one_message_is_a_single_packet_and_several_are_a_list_shared_by_all_receivers() {
+fn packets_are_single_or_list_and_encoded_once() {
     let mut out = Out::default();
     let mut edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
     edge.send(
@@ -154,14 +163,14 @@ fn one_message_is_a_single_packet_and_several_are_a_list_shared_by_all_receivers
         .collect();
     assert_eq!(packets[0].1.as_ptr(), packets[1].1.as_ptr());
     assert_eq!((packets[0].0, packets[1].0), (Cast::To(at(1)), Cast::To(at(2))));
-    let list = Frame::decode(packets[0].1.clone()).expect("it is a packet");
+    let list = Frame::decode(packets[0].1.clone()).expect("a valid packet");
     assert!(matches!(list.body, FrameBody::List { ref messages, .. } if messages.len() == 2));
-    let single = Frame::decode(packets[2].1.clone()).expect("it is a packet");
+    let single = Frame::decode(packets[2].1.clone()).expect("a valid packet");
     assert!(matches!(single.body, FrameBody::Single(_)));
 }
 
 #[test]
-fn our_own_datagrams_are_ignored() {
+fn own_datagrams_are_ignored() {
     let edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
     assert!(edge.receive(at(9), Bytes::from_static(b"x")).is_none());
     let foreign = edge.receive(at(8), Bytes::from_static(b"x"));
@@ -169,28 +178,30 @@ fn our_own_datagrams_are_ignored() {
 }
 
 #[test]
-fn frames_of_a_stream_carry_their_length_and_share_one_buffer() {
+fn stream_frames_are_prefixed_and_share_a_buffer() {
     let mut out = Out::default();
     let mut mesh = Mesh::new(at(9), LinkConfig::default());
     let mut starts = Vec::new();
     for n in [10, 100_000, 20] {
         mesh.send(Time::ZERO, Packet::Frame(&frame(Route::Peer(at(1)), &[n])), &mut out);
-        let Some(RawOp::Write { bytes, .. }) = out.raw.pop_back() else { panic!("it is written") };
+        let Some(RawOp::Write { bytes, .. }) = out.raw.pop_back() else {
+            panic!("expected a write")
+        };
         let length = u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) as usize;
         assert_eq!(length + 4, bytes.len());
         starts.push((bytes.as_ptr() as usize, bytes.len()));
     }
     let follows = |i: usize| starts[i].0 + starts[i].1 == starts[i + 1].0;
-    assert!(follows(0) && follows(1), "they lie one behind the other in one chunk");
+    assert!(follows(0) && follows(1), "the frames are adjacent in one chunk");
 }
 
 #[test]
-fn what_a_peer_asks_on_the_wrong_one_of_two_monitor_connections_is_heard() {
+fn losing_monitor_connection_is_still_read() {
     let mut out = Out::default();
     let mut links = Links::new(Port::MONITOR, at(9), LinkConfig::default());
     links.connect(Time::ZERO, at(1), &mut out);
-    let ours = ConnId(1);
-    links.on_event(Time::ZERO, RawEvent::Connected { conn: ours }, &mut out, &mut |_| {});
+    let outgoing = ConnId(1);
+    links.on_event(Time::ZERO, RawEvent::Connected { conn: outgoing }, &mut out, &mut |_| {});
     let conn = ConnId(RawOp::ACCEPTED);
     let accepted = RawEvent::Accepted { conn, port: Port::MONITOR, from: at(4000) };
     links.on_event(Time::ZERO, accepted, &mut out, &mut |_| {});
@@ -201,11 +212,11 @@ fn what_a_peer_asks_on_the_wrong_one_of_two_monitor_connections_is_heard() {
     assert_eq!(events, [LinkEvent::Frame { peer: at(1), bytes: Bytes::from_static(b"?") }]);
     out.raw.clear();
     links.send(Time::ZERO, at(1), Bytes::from_static(b"!"), &mut out);
-    assert_eq!(out.raw, [RawOp::Write { conn: ours, bytes: Bytes::from_static(b"!") }]);
+    assert_eq!(out.raw, [RawOp::Write { conn: outgoing, bytes: Bytes::from_static(b"!") }]);
 }
 
 #[test]
-fn a_connection_that_is_not_used_is_closed_and_made_again_when_it_is_needed() {
+fn idle_connection_closes_and_reopens_on_demand() {
     let mut out = Out { tracing: true, ..Out::default() };
     let idle_timeout = Duration::from_secs(10);
     let mut links = Links::new(Port::Transport, at(9), LinkConfig { idle_timeout, ..config() });
@@ -222,13 +233,13 @@ fn a_connection_that_is_not_used_is_closed_and_made_again_when_it_is_needed() {
     run(&mut links, after(8), &mut out);
     links.send(after(8), at(1), Bytes::from_static(b"1234"), &mut out);
     run(&mut links, after(17), &mut out);
-    assert!(links.is_up(at(1)), "what was sent is still on its way, and fresh");
+    assert!(links.is_up(at(1)), "a recent write is still in flight");
     links.on_event(after(17), RawEvent::Written { conn, bytes: 4 }, &mut out, &mut |_| {});
     run(&mut links, after(30), &mut out);
     assert!(!links.is_up(at(1)));
     assert!(
         out.raw.contains(&RawOp::Close { conn, how: Closing::Orderly }),
-        "announced: {:?}",
+        "expected a graceful close: {:?}",
         out.raw
     );
     assert_eq!(links.deadline(), None);

@@ -1,4 +1,4 @@
-//! The rules of TCP connections, over a network with delays.
+//! Tests of TCP connection management, on a network with delays.
 
 use crate::node::tests::pipe::{Net, transport};
 use crate::node::{Port, RawEvent};
@@ -14,13 +14,13 @@ fn net(n: usize, seed: u64) -> Net {
     Net::new(n, seed, Vec::new)
 }
 
-fn happened(net: &Net, i: usize, what: &str) -> usize {
-    let is = |t: &Trace| matches!(t, Trace::Link { what: w, .. } if *w == what);
-    net.traces.iter().filter(|(who, _, t)| *who == i && is(t)).count()
+fn count_link_events(net: &Net, i: usize, change: &str) -> usize {
+    let is = |t: &Trace| matches!(t, Trace::Link { what: w, .. } if *w == change);
+    net.traces.iter().filter(|(member, _, t)| *member == i && is(t)).count()
 }
 
 #[test]
-fn the_first_message_makes_the_connection_and_the_answer_uses_it() {
+fn first_message_connects_and_the_reply_reuses_it() {
     let mut n = net(2, 1);
     n.multicast(0, b"hello");
     n.run(ms(50));
@@ -58,7 +58,7 @@ fn simultaneous_connects_leave_one_connection_and_lose_nothing() {
 }
 
 #[test]
-fn simultaneous_connects_survive_delays_near_every_wait() {
+fn simultaneous_connects_survive_long_delays() {
     for seed in 0..300 {
         let mut n = net(2, seed);
         n.delay = (ms(1), ms(400));
@@ -75,7 +75,7 @@ fn simultaneous_connects_survive_delays_near_every_wait() {
 }
 
 #[test]
-fn a_member_restarted_on_its_address_is_reachable_though_the_old_connection_is_half_open() {
+fn restart_replaces_a_half_open_connection() {
     for (survivor, restarted) in [(0, 1), (1, 0)] {
         for first_to_send in [survivor, restarted] {
             let mut n = net(2, 5);
@@ -99,8 +99,8 @@ fn a_member_restarted_on_its_address_is_reachable_though_the_old_connection_is_h
 }
 
 #[test]
-fn a_silent_restart_behind_a_filter_that_swallows_resets_is_noticed_by_the_new_connection() {
-    // The survivor has the higher address, so the rule of addresses speaks for its dead connection.
+fn new_connection_reveals_a_restart_without_reset() {
+    // The survivor has the higher address, so the address rule favours its dead connection.
     let mut n = net(2, 5);
     n.multicast(1, b"x");
     n.run(ms(3_000));
@@ -119,65 +119,62 @@ fn garbage_closes_its_own_connection_only() {
     let mut n = net(2, 3);
     n.multicast(0, b"one");
     n.run(ms(20));
-    let web = n.stranger_connects(transport(1), Port::Transport);
+    let web = n.foreign_connect(transport(1), Port::Transport);
     n.run(ms(5));
-    n.stranger_writes(web, b"GET / HTTP/1.1\r\n\r\n");
+    n.foreign_write(web, b"GET / HTTP/1.1\r\n\r\n");
     n.run(ms(20));
-    assert!(n.heard.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
-    let node = n.nodes[1].as_ref().expect("it runs");
+    assert!(n.foreign_events.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
+    let node = n.nodes[1].as_ref().expect("the node is running");
     assert_eq!(node.stack().dropped(DropReason::Undecodable), 1);
     n.multicast(0, b"two");
     n.run(ms(20));
     assert_eq!(n.payloads(1), [b"one", b"two"]);
-    assert_eq!(happened(&n, 0, "connected"), 1);
+    assert_eq!(count_link_events(&n, 0, "connected"), 1);
 }
 
 #[test]
-fn a_frame_of_absurd_length_closes_the_connection_without_allocation() {
+fn huge_frame_length_closes_the_connection() {
     let mut n = net(2, 3);
-    let s = n.stranger_connects(transport(1), Port::Transport);
+    let s = n.foreign_connect(transport(1), Port::Transport);
     n.run(ms(5));
-    n.stranger_writes(s, b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x1e\xff\x7f\xff\xff\xff");
+    n.foreign_write(s, b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x1e\xff\x7f\xff\xff\xff");
     n.run(ms(20));
-    assert!(n.heard.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
+    assert!(n.foreign_events.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
 }
 
 #[test]
-fn an_undecodable_packet_spoils_itself_only() {
+fn undecodable_packet_keeps_the_connection() {
     let mut n = net(2, 3);
-    let s = n.stranger_connects(transport(1), Port::Transport);
+    let s = n.foreign_connect(transport(1), Port::Transport);
     n.run(ms(5));
-    n.stranger_writes(
-        s,
-        b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x1e\xff\x00\x00\x00\x02\x29\x46",
-    );
+    n.foreign_write(s, b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x1e\xff\x00\x00\x00\x02\x29\x46");
     n.run(ms(20));
-    assert!(!n.heard.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
-    let node = n.nodes[1].as_ref().expect("it runs");
+    assert!(!n.foreign_events.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
+    let node = n.nodes[1].as_ref().expect("the node is running");
     assert_eq!(node.stack().dropped(DropReason::Undecodable), 1);
 }
 
 #[test]
-fn who_does_not_say_who_it_is_within_a_second_is_closed() {
+fn handshake_times_out_after_one_second() {
     let mut n = net(1, 3);
-    let s = n.stranger_connects(transport(0), Port::Transport);
+    let s = n.foreign_connect(transport(0), Port::Transport);
     n.run(ms(5));
-    n.stranger_writes(s, b"bela\x29");
+    n.foreign_write(s, b"bela\x29");
     n.run(ms(900));
-    assert!(!n.heard.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
+    assert!(!n.foreign_events.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
     n.run(ms(120));
-    assert!(n.heard.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
+    assert!(n.foreign_events.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));
 }
 
 #[test]
-fn nothing_is_queued_for_an_unreachable_peer_and_attempts_are_spaced() {
+fn unreachable_peer_gets_backoff_and_no_queue() {
     let mut n = net(2, 3);
     n.kill(1, false);
     for _ in 0..100 {
         n.multicast(0, b"anybody?");
         n.run(ms(20));
     }
-    let refused = happened(&n, 0, "refused");
+    let refused = count_link_events(&n, 0, "refused");
     assert!((3..=7).contains(&refused), "{refused} attempts in two seconds");
     n.start(1);
     n.run(ms(1_000));
@@ -187,20 +184,20 @@ fn nothing_is_queued_for_an_unreachable_peer_and_attempts_are_spaced() {
 }
 
 #[test]
-fn a_connection_that_is_not_made_in_time_is_given_up() {
+fn connect_attempt_times_out() {
     let mut n = net(2, 3);
     n.filtered.push(transport(1));
     n.multicast(0, b"anybody?");
     n.run(ms(1_990));
-    assert_eq!(happened(&n, 0, "unreachable"), 0);
+    assert_eq!(count_link_events(&n, 0, "unreachable"), 0);
     n.run(ms(20));
-    assert_eq!(happened(&n, 0, "unreachable"), 1);
+    assert_eq!(count_link_events(&n, 0, "unreachable"), 1);
     assert_eq!(n.ends_of(0), 0);
 }
 
 #[test]
-fn a_peer_that_connects_while_our_attempt_hangs_is_used() {
-    // Member 1 has the higher address; packets that open connections to 0 vanish.
+fn incoming_connection_replaces_a_hanging_connect() {
+    // Member 1 has the higher address. SYN packets to member 0 are dropped.
     let mut n = net(2, 3);
     n.filtered.push(transport(0));
     n.multicast(1, b"held up");
@@ -212,14 +209,14 @@ fn a_peer_that_connects_while_our_attempt_hangs_is_used() {
 }
 
 #[test]
-fn leaving_announces_the_close_and_nothing_is_made_afterwards() {
+fn leave_closes_gracefully_and_stops_connecting() {
     let mut n = net(2, 3);
     n.multicast(0, b"x");
     n.run(ms(20));
     n.leave(0);
     n.run(ms(20));
-    assert!(n.nodes[0].as_ref().expect("it is there").is_finished());
-    assert_eq!(happened(&n, 1, "closed by the peer"), 1);
+    assert!(n.nodes[0].as_ref().expect("the node exists").is_finished());
+    assert_eq!(count_link_events(&n, 1, "closed by the peer"), 1);
     n.multicast(0, b"too late");
     n.run(ms(100));
     assert_eq!(n.payloads(1), [b"x"]);
@@ -238,7 +235,7 @@ fn an_idle_mesh_has_no_timers() {
 }
 
 #[test]
-fn a_view_closes_connections_with_non_members_unless_they_are_young() {
+fn view_closes_old_connections_to_non_members() {
     let mut n = net(3, 3);
     n.multicast(0, b"x");
     n.run(ms(100));
@@ -249,11 +246,11 @@ fn a_view_closes_connections_with_non_members_unless_they_are_young() {
     n.install(2, &[0, 1]);
     n.run(ms(20));
     assert_eq!((n.streams_between(Port::Transport, 0, 1), n.ends_of(2)), (1, 0));
-    assert_eq!(happened(&n, 2, "closed by the peer"), 1);
+    assert_eq!(count_link_events(&n, 2, "closed by the peer"), 1);
 }
 
 #[test]
-fn a_frozen_peer_costs_a_bounded_queue_and_delays_nobody() {
+fn paused_peer_does_not_delay_other_peers() {
     let mut n = net(3, 3);
     n.multicast(0, b"x");
     n.run(ms(20));
@@ -269,27 +266,27 @@ fn a_frozen_peer_costs_a_bounded_queue_and_delays_nobody() {
 }
 
 #[test]
-fn crashes_and_restarts_in_any_order_end_in_one_usable_connection_per_pair() {
+fn random_restarts_leave_one_connection_per_pair() {
     for seed in 0..200 {
         let mut n = net(3, seed);
-        let mut dice = crate::Rng::new(seed);
+        let mut rng = crate::Rng::new(seed);
         for _ in 0..12 {
-            let i = dice.below(3) as usize;
-            match dice.below(4) {
+            let i = rng.below(3) as usize;
+            match rng.below(4) {
                 0 => {
-                    n.kill(i, dice.chance(0.5));
+                    n.kill(i, rng.chance(0.5));
                     n.start(i);
                 }
                 1 => n.leave(i),
                 _ => {}
             }
             if n.nodes[i].as_ref().is_none_or(crate::node::Node::is_finished) {
-                n.run(Duration::from_micros(dice.below(3_000)));
+                n.run(Duration::from_micros(rng.below(3_000)));
                 n.kill(i, false);
                 n.start(i);
             }
-            n.multicast(dice.below(3) as usize, b"noise");
-            n.run(Duration::from_micros(dice.below(4_000)));
+            n.multicast(rng.below(3) as usize, b"noise");
+            n.run(Duration::from_micros(rng.below(4_000)));
         }
         for _ in 0..4 {
             (0..3).for_each(|i| n.multicast(i, b"settling"));

@@ -1,5 +1,5 @@
-//! A small deterministic network for tests of nodes: streams and datagrams with random delays,
-//! crashes, restarts on the same address, half-open connections, frozen members.
+//! A small deterministic network for node tests. It has streams and datagrams with random delays,
+//! crashes, restarts on the same address, half-open connections and paused members.
 
 use crate::node::{
     Bound, Cast, Closing, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,
@@ -21,24 +21,24 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use std::sync::Mutex;
 
-/// Where member `n` receives.
+/// Returns the transport address of member `n`.
 pub(crate) fn transport(n: usize) -> SocketAddr {
     ([127, 0, 0, 1], 7800 + n as u16).into()
 }
 
-/// Where its FD_SOCK2 listens.
+/// Returns the FD_SOCK2 address of member `n`.
 pub(crate) fn monitor(n: usize) -> SocketAddr {
     ([127, 0, 0, 1], 7900 + n as u16).into()
 }
 
-/// Stands for the transport over streams: every message becomes one frame, to the peer of the view
-/// of the test, or to all of them.
+/// A stub TCP transport. It sends each message as one frame, to its destination if that address is
+/// known, or else to all peers.
 #[derive(Debug)]
-pub(crate) struct Copper {
+pub(crate) struct StubTransport {
     pub(crate) peers: Vec<SocketAddr>,
 }
 
-impl Protocol for Copper {
+impl Protocol for StubTransport {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, events: true, ..Interests::default() };
         let (provides, needs_below, needs_above) = (&[][..], &[][..], &[][..]);
@@ -92,7 +92,7 @@ impl Protocol for Copper {
             NetEvent::Undecodable { .. } => {
                 cx.drop_from_peer(crate::DropReason::Undecodable, None);
             }
-            // Nobody here sends rows.
+            // These tests send no message runs.
             NetEvent::Run { .. }
             | NetEvent::ConnectionRefused(_)
             | NetEvent::Discovery(_)
@@ -102,28 +102,28 @@ impl Protocol for Copper {
     }
 }
 
-/// Who holds one end of a stream.
+/// The owner of one end of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
     Member(usize),
-    /// Not a member: what it receives is in [`Net::heard`].
-    Stranger,
+    /// A non-member. Its events are recorded in [`Net::foreign_events`].
+    Foreign,
 }
 
 #[derive(Debug)]
 struct End {
     holder: Holder,
     /// The holder's incarnation.
-    life: u32,
+    incarnation: u32,
     conn: ConnId,
     open: bool,
-    /// Nothing arrives at this end before.
+    /// The earliest time of the next arrival at this end, which keeps the stream in order.
     fifo: Time,
 }
 
 #[derive(Debug)]
 enum Arrival {
-    /// At an end of a stream; `true`: the end is gone with it.
+    /// An event for a stream, at the given end.
     Stream(usize, usize, RawEvent),
     Syn {
         stream: usize,
@@ -133,25 +133,25 @@ enum Arrival {
     Datagram(usize, SocketAddr, Bytes),
 }
 
-/// Members and what is on its way between them.
+/// The members, and the traffic in flight between them.
 pub(crate) struct Net {
     pub(crate) now: Time,
     pub(crate) nodes: Vec<Option<Node>>,
-    /// Members that are stopped: their sockets are served by their kernel only.
+    /// Whether each member is paused. The kernel still serves the sockets of a paused member.
     pub(crate) frozen: Vec<bool>,
-    /// Addresses whose packets to open a connection vanish.
+    /// The addresses to which SYN packets are dropped.
     pub(crate) filtered: Vec<SocketAddr>,
-    /// What strangers received, per stream.
-    pub(crate) heard: Vec<(ConnId, RawEvent)>,
-    /// Facts, with who stated them.
+    /// The events that non-members received, with their streams.
+    pub(crate) foreign_events: Vec<(ConnId, RawEvent)>,
+    /// Trace events, with the member that emitted each.
     pub(crate) traces: Vec<(usize, Time, Trace)>,
-    /// Deliveries: who, from whom, what.
+    /// Deliveries as (receiver, sender, payload).
     pub(crate) delivered: Vec<(usize, Uuid, Bytes)>,
     /// Events that reached the layers above those under test.
     above: Vec<Seen>,
-    /// Shortest and longest delay.
+    /// The minimum and maximum network delay.
     pub(crate) delay: (Duration, Duration),
-    lives: Vec<u32>,
+    incarnations: Vec<u32>,
     streams: Vec<[End; 2]>,
     ports: Vec<Port>,
     arrivals: BTreeMap<(Time, u64), Arrival>,
@@ -164,19 +164,19 @@ pub(crate) struct Net {
 type Seen = Arc<Mutex<Vec<(Dir, Event)>>>;
 
 impl Net {
-    /// `n` connected members with `layers` between a transport and a probe.
+    /// Starts `n` members, each with `layers` between a transport and a probe.
     pub(crate) fn new(n: usize, seed: u64, layers: fn() -> Vec<Box<dyn Protocol>>) -> Self {
         let mut net = Net {
             now: Time::ZERO,
             nodes: Vec::new(),
             frozen: std::vec![false; n],
             filtered: Vec::new(),
-            heard: Vec::new(),
+            foreign_events: Vec::new(),
             traces: Vec::new(),
             delivered: Vec::new(),
             above: (0..n).map(|_| Arc::default()).collect(),
             delay: (Duration::from_micros(50), Duration::from_millis(3)),
-            lives: std::vec![0; n],
+            incarnations: std::vec![0; n],
             streams: Vec::new(),
             ports: Vec::new(),
             arrivals: BTreeMap::new(),
@@ -192,12 +192,12 @@ impl Net {
         net
     }
 
-    /// A new incarnation of member `i`, on the same addresses.
+    /// Starts a new incarnation of member `i` on the same addresses.
     pub(crate) fn start(&mut self, i: usize) {
-        self.lives[i] += 1;
+        self.incarnations[i] += 1;
         let n = self.nodes.len();
         let peers = (0..n).filter(|p| *p != i).map(transport).collect();
-        let mut layers: Vec<Box<dyn Protocol>> = [Box::new(Copper { peers }) as _].into();
+        let mut layers: Vec<Box<dyn Protocol>> = [Box::new(StubTransport { peers }) as _].into();
         layers.extend((self.layers)());
         layers.push(Box::new(Probe(Arc::clone(&self.above[i]))));
         let env = NodeEnv {
@@ -216,12 +216,12 @@ impl Net {
         self.settle(i);
     }
 
-    /// The identity of the present incarnation of member `i`.
+    /// Returns the UUID of the current incarnation of member `i`.
     pub(crate) fn member(&self, i: usize) -> Uuid {
-        id(100 * u64::from(self.lives[i].saturating_sub(1)) + i as u64 + 1)
+        id(100 * u64::from(self.incarnations[i].saturating_sub(1)) + i as u64 + 1)
     }
 
-    /// Installs a view of the present incarnations of `members` at those that run.
+    /// Installs a view of the current incarnations of `members` at those that are running.
     pub(crate) fn install(&mut self, n: u64, members: &[usize]) {
         for i in members {
             self.install_at(*i, n, members);
@@ -234,8 +234,8 @@ impl Net {
         let view = Arc::new(View::new(n, ids[0], ids.clone()));
         let Some(node) = &mut self.nodes[i] else { return };
         let stack = node.stack_mut();
-        for (m, place) in ids.iter().zip(members) {
-            let physical = Some(transport(*place));
+        for (m, index) in ids.iter().zip(members) {
+            let physical = Some(transport(*index));
             stack.inject_change(GroupChange::Learn { member: *m, name: None, physical });
         }
         let top = stack.layer_names().count();
@@ -250,7 +250,7 @@ impl Net {
         self.settle(i);
     }
 
-    /// An event from the top of member `i`.
+    /// Injects an event at the top of member `i`.
     pub(crate) fn event_down(&mut self, i: usize, ev: Event) {
         let now = self.now;
         let Some(node) = &mut self.nodes[i] else { return };
@@ -259,7 +259,7 @@ impl Net {
         self.settle(i);
     }
 
-    /// Member `i` sends `payload` to everybody.
+    /// Multicasts `payload` from member `i`.
     pub(crate) fn multicast(&mut self, i: usize, payload: &'static [u8]) {
         let message = wire::Message::multicast(Body::bytes(payload));
         let send = crate::types::send::SendRequest {
@@ -270,17 +270,17 @@ impl Net {
             sync: None,
         };
         let now = self.now;
-        let node = self.nodes[i].as_mut().expect("the member runs");
+        let node = self.nodes[i].as_mut().expect("the member is running");
         node.submit(now, Command::Send(send));
         self.settle(i);
     }
 
-    /// Member `i` leaves.
+    /// Makes member `i` leave.
     pub(crate) fn leave(&mut self, i: usize) {
         self.event_down(i, Event::Membership(MembershipEvent::Disconnect));
     }
 
-    /// Member `i` dies. Its kernel closes its streams, or with it dies silently.
+    /// Crashes member `i`. Its kernel resets its streams, unless `silently` crashes the host too.
     pub(crate) fn kill(&mut self, i: usize, silently: bool) {
         self.nodes[i] = None;
         self.held[i].clear();
@@ -296,7 +296,7 @@ impl Net {
         }
     }
 
-    /// Member `i` goes on after it was frozen.
+    /// Resumes the paused member `i`.
     pub(crate) fn thaw(&mut self, i: usize) {
         self.frozen[i] = false;
         for ev in core::mem::take(&mut self.held[i]) {
@@ -304,27 +304,27 @@ impl Net {
         }
     }
 
-    /// A stranger connects to `to`; returns the name of the connection.
-    pub(crate) fn stranger_connects(&mut self, to: SocketAddr, port: Port) -> usize {
-        self.open(Holder::Stranger, ConnId(0), to, port)
+    /// Connects a non-member to `to`, and returns the index of the stream.
+    pub(crate) fn foreign_connect(&mut self, to: SocketAddr, port: Port) -> usize {
+        self.open(Holder::Foreign, ConnId(0), to, port)
     }
 
-    /// A stranger writes.
-    pub(crate) fn stranger_writes(&mut self, stream: usize, bytes: &'static [u8]) {
+    /// Writes to a stream as the non-member that opened it.
+    pub(crate) fn foreign_write(&mut self, stream: usize, bytes: &'static [u8]) {
         let bytes = Bytes::from_static(bytes);
         self.arrive_at(stream, 1, |conn| RawEvent::Received { conn, bytes });
     }
 
     fn open(&mut self, holder: Holder, conn: ConnId, to: SocketAddr, port: Port) -> usize {
         let stream = self.streams.len();
-        let life = match holder {
-            Holder::Member(i) => self.lives[i],
-            Holder::Stranger => 0,
+        let incarnation = match holder {
+            Holder::Member(i) => self.incarnations[i],
+            Holder::Foreign => 0,
         };
-        let near = End { holder, life, conn, open: true, fifo: self.now };
+        let near = End { holder, incarnation, conn, open: true, fifo: self.now };
         let far = End {
-            holder: Holder::Stranger,
-            life: 0,
+            holder: Holder::Foreign,
+            incarnation: 0,
             conn: ConnId(RawOp::ACCEPTED + stream as u64),
             open: false,
             fifo: self.now,
@@ -343,8 +343,8 @@ impl Net {
         self.now + self.rng.duration(self.delay.0, self.delay.1)
     }
 
-    fn arrive(&mut self, at: Time, what: Arrival) {
-        self.arrivals.insert((at, self.next), what);
+    fn arrive(&mut self, at: Time, arrival: Arrival) {
+        self.arrivals.insert((at, self.next), arrival);
         self.next += 1;
     }
 
@@ -355,13 +355,13 @@ impl Net {
         self.arrive(at, Arrival::Stream(stream, end, ev));
     }
 
-    /// Moves what `i` wants done onto the network, and collects what it said.
+    /// Ends the turn of member `i`, performs its network operations, and collects its other output.
     fn settle(&mut self, i: usize) {
         let now = self.now;
         let Some(node) = &mut self.nodes[i] else { return };
         node.end_turn(now);
-        while let Some((at, fact)) = node.poll_trace() {
-            self.traces.push((i, at, fact));
+        while let Some((at, trace)) = node.poll_trace() {
+            self.traces.push((i, at, trace));
         }
         while let Some(ev) = node.poll_app() {
             if let AppEvent::Deliver(MessageBatch::List(d)) = ev {
@@ -408,10 +408,10 @@ impl Net {
     }
 
     fn end(&self, i: usize, conn: ConnId) -> Option<(usize, usize)> {
-        let life = self.lives[i];
+        let incarnation = self.incarnations[i];
         let mine = |e: &End| e.open && e.conn == conn && e.holder == Holder::Member(i);
         self.streams.iter().enumerate().rev().find_map(|(s, ends)| {
-            (0..2).find(|e| mine(&ends[*e]) && ends[*e].life == life).map(|e| (s, e))
+            (0..2).find(|e| mine(&ends[*e]) && ends[*e].incarnation == incarnation).map(|e| (s, e))
         })
     }
 
@@ -425,8 +425,8 @@ impl Net {
         }
     }
 
-    fn deliver(&mut self, what: Arrival) {
-        match what {
+    fn deliver(&mut self, arrival: Arrival) {
+        match arrival {
             Arrival::Datagram(i, from, bytes) => {
                 self.hand_over(i, RawEvent::Datagram { from, bytes });
             }
@@ -440,7 +440,8 @@ impl Net {
                     return;
                 };
                 let far = &mut self.streams[stream][1];
-                (far.holder, far.life, far.open) = (Holder::Member(i), self.lives[i], true);
+                (far.holder, far.incarnation, far.open) =
+                    (Holder::Member(i), self.incarnations[i], true);
                 let (conn, from) = (far.conn, ([127, 0, 0, 1], 40_000 + stream as u16).into());
                 self.arrive_at(stream, 0, |conn| RawEvent::Connected { conn });
                 self.hand_over(i, RawEvent::Accepted { conn, port, from });
@@ -457,22 +458,24 @@ impl Net {
                 }
                 let e = &self.streams[stream][end];
                 match e.holder {
-                    Holder::Stranger => self.heard.push((ConnId(stream as u64), ev)),
-                    Holder::Member(i) if self.lives[i] == e.life => self.hand_over(i, ev),
+                    Holder::Foreign => self.foreign_events.push((ConnId(stream as u64), ev)),
+                    Holder::Member(i) if self.incarnations[i] == e.incarnation => {
+                        self.hand_over(i, ev)
+                    }
                     Holder::Member(_) => {}
                 }
             }
         }
     }
 
-    /// Data for an end that is closed: a kernel that knows nothing of it answers with a reset, but
-    /// only once somebody runs at the address again.
+    /// Handles data for a closed end. The kernel responds with a reset, but only once a process
+    /// runs at that address again.
     fn reset(&mut self, stream: usize, end: usize, ev: &RawEvent) {
         let alive = match self.streams[stream][end].holder {
             Holder::Member(i) => self.nodes[i].is_some(),
-            // Nobody accepted it so far.
-            Holder::Stranger if end == 1 => false,
-            Holder::Stranger => true,
+            // The connection has not been accepted yet.
+            Holder::Foreign if end == 1 => false,
+            Holder::Foreign => true,
         };
         if let (RawEvent::Received { .. }, true, true) =
             (ev, alive, self.streams[stream][1 - end].open)
@@ -481,7 +484,7 @@ impl Net {
         }
     }
 
-    /// Lets time pass.
+    /// Advances time by `d`.
     pub(crate) fn run(&mut self, d: Duration) {
         let end = self.now + d;
         loop {
@@ -493,8 +496,8 @@ impl Net {
             match (arrival, timer) {
                 (Some(at), t) if at <= end && t.is_none_or(|(t, _)| at <= t) => {
                     self.now = self.now.max(at);
-                    let (_, what) = self.arrivals.pop_first().expect("there is a first arrival");
-                    self.deliver(what);
+                    let (_, arrival) = self.arrivals.pop_first().expect("there is a first arrival");
+                    self.deliver(arrival);
                 }
                 (_, Some((at, i))) if at <= end => {
                     self.now = self.now.max(at);
@@ -508,10 +511,12 @@ impl Net {
         self.now = end;
     }
 
-    /// How many open streams of one kind there are between two members, judged by both ends.
+    /// Returns the number of streams of one listener between two members that are open at both
+    /// ends.
     pub(crate) fn streams_between(&self, port: Port, a: usize, b: usize) -> usize {
-        let held =
-            |e: &End, i: usize| e.open && e.holder == Holder::Member(i) && e.life == self.lives[i];
+        let held = |e: &End, i: usize| {
+            e.open && e.holder == Holder::Member(i) && e.incarnation == self.incarnations[i]
+        };
         let pair = |s: &&[End; 2]| {
             (held(&s[0], a) && held(&s[1], b)) || (held(&s[0], b) && held(&s[1], a))
         };
@@ -519,20 +524,22 @@ impl Net {
         of_kind.filter(|(s, _)| pair(s)).count()
     }
 
-    /// How many ends a member has open, whatever the other side thinks.
+    /// Returns the number of stream ends that member `i` has open, regardless of the other end.
     pub(crate) fn ends_of(&self, i: usize) -> usize {
-        let held = |e: &&End| e.open && e.holder == Holder::Member(i) && e.life == self.lives[i];
+        let held = |e: &&End| {
+            e.open && e.holder == Holder::Member(i) && e.incarnation == self.incarnations[i]
+        };
         self.streams.iter().flatten().filter(held).count()
     }
 
-    /// What `i` was delivered, without who sent it.
+    /// Returns the payloads delivered to member `i`.
     pub(crate) fn payloads(&self, i: usize) -> Vec<&[u8]> {
         self.delivered.iter().filter(|d| d.0 == i).map(|d| &d.2[..]).collect()
     }
 
-    /// Whom suspicions named that reached the top of `i`, and when, in order.
+    /// Returns the suspects of all suspicions that reached the top of member `i`, in order.
     pub(crate) fn suspected(&self, i: usize) -> Vec<Uuid> {
-        let seen = self.above[i].lock().expect("no test panics while it holds this");
+        let seen = self.above[i].lock().expect("the lock is not poisoned");
         let suspects = seen.iter().filter_map(|(dir, ev)| match (dir, ev) {
             (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
                 Some(list.iter().map(|s| s.member).collect::<Vec<_>>())
@@ -542,7 +549,7 @@ impl Net {
         suspects.flatten().collect()
     }
 
-    /// A gauge of a layer of `i`.
+    /// Returns the value of a gauge of member `i`.
     pub(crate) fn gauge(&self, i: usize, name: &str) -> u64 {
         let mut found = 0;
         if let Some(node) = &self.nodes[i] {

@@ -1,4 +1,4 @@
-//! Members made from the in-process preset, on a hub that carries every packet at once.
+//! Tests of members built from the in-process preset, on a hub without delay.
 
 use crate::node::*;
 use crate::plan::StackPlan;
@@ -14,7 +14,7 @@ use core::time::Duration;
 struct Hub {
     nodes: Vec<Node>,
     now: Time,
-    told: Vec<Vec<AppEvent>>,
+    events: Vec<Vec<AppEvent>>,
 }
 
 fn at(i: usize) -> SocketAddr {
@@ -22,9 +22,9 @@ fn at(i: usize) -> SocketAddr {
 }
 
 impl Hub {
-    /// So many members, connecting at the same time.
+    /// Creates members that all connect at the same time.
     fn of(members: usize) -> Self {
-        let mut hub = Hub { nodes: Vec::new(), now: Time::ZERO, told: Vec::new() };
+        let mut hub = Hub { nodes: Vec::new(), now: Time::ZERO, events: Vec::new() };
         (0..members).for_each(|_| hub.join());
         hub
     }
@@ -41,7 +41,7 @@ impl Hub {
         let mut node = Node::new(&StackPlan::in_process(), env).unwrap();
         node.submit(self.now, Command::Connect { cluster: Bytes::from_static(b"test") });
         self.nodes.push(node);
-        self.told.push(Vec::new());
+        self.events.push(Vec::new());
     }
 
     fn run(&mut self, d: Duration) {
@@ -57,7 +57,7 @@ impl Hub {
         self.now = end;
     }
 
-    /// Turns, until no packet is left.
+    /// Runs turns until no packet is in flight.
     fn settle(&mut self) {
         let mut packets: VecDeque<(usize, RawEvent)> = VecDeque::new();
         for i in 0..self.nodes.len() {
@@ -73,7 +73,7 @@ impl Hub {
         let node = &mut self.nodes[i];
         node.advance(self.now, false);
         node.end_turn(self.now);
-        self.told[i].extend(core::iter::from_fn(|| node.poll_app()));
+        self.events[i].extend(core::iter::from_fn(|| node.poll_app()));
         let ops: Vec<RawOp> = core::iter::from_fn(|| node.poll_raw()).collect();
         for op in ops {
             let RawOp::Datagram { to, bytes, .. } = op else { continue };
@@ -98,7 +98,7 @@ impl Hub {
     }
 
     fn texts(&self, i: usize) -> Vec<String> {
-        let deliveries = self.told[i].iter().filter_map(|e| match e {
+        let deliveries = self.events[i].iter().filter_map(|e| match e {
             AppEvent::Deliver(MessageBatch::List(d)) => Some(d),
             _ => None,
         });
@@ -117,7 +117,7 @@ fn members_that_start_together_end_in_one_group() {
 }
 
 #[test]
-fn everybody_receives_what_one_sends_and_the_call_is_answered() {
+fn multicast_reaches_all_members_and_completes() {
     let mut hub = Hub::of(3);
     hub.run(Duration::from_secs(10));
     hub.send(1, "hello");
@@ -126,7 +126,7 @@ fn everybody_receives_what_one_sends_and_the_call_is_answered() {
         assert_eq!(hub.texts(i), ["hello"], "member {i}");
     }
     let sent = |e: &AppEvent| matches!(e, AppEvent::Resolved { result: OpResult::Sent, .. });
-    assert!(hub.told[1].iter().any(sent));
+    assert!(hub.events[1].iter().any(sent));
 }
 
 #[test]
@@ -149,5 +149,5 @@ fn a_member_joins_late_and_another_leaves() {
     hub.run(Duration::from_secs(3));
     assert_eq!(hub.sizes()[1..], [2, 2]);
     let left = |e: &AppEvent| matches!(e, AppEvent::Disconnected { confirmed: true });
-    assert!(hub.told[0].iter().any(left));
+    assert!(hub.events[0].iter().any(left));
 }

@@ -1,5 +1,6 @@
-//! Rows say what single messages say: the same cluster, once told of its sends as rows and once one by
-//! one, sends the group the same packets and delivers the same, also when packets are lost.
+//! Tests that message runs are equivalent to individual messages. A cluster multicasts the same
+//! packets and delivers the same messages whether its sends are submitted as runs or one by one,
+//! also under packet loss.
 
 use crate::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;
@@ -17,9 +18,9 @@ use core::time::Duration;
 
 const MEMBERS: usize = 3;
 
-/// How a member is told of the sends of a turn.
+/// The way in which the sends of a turn are submitted.
 #[derive(Clone, Copy, PartialEq)]
-enum Told {
+enum Submit {
     InRuns,
     OneByOne,
 }
@@ -28,15 +29,15 @@ struct Cluster {
     nodes: Vec<Node>,
     mailboxes: Vec<VecDeque<(SocketAddr, Bytes)>>,
     now: Time,
-    told: Told,
+    mode: Submit,
     consuming: bool,
-    /// Of a hundred packets so many are lost.
+    /// The packet loss rate, in percent.
     loss: u64,
     rng: Rng,
-    /// Everything that was sent to the group, and everything that was delivered, by member.
+    /// The packets that each member multicast, and the messages that it delivered.
     packets: Vec<Vec<Bytes>>,
     delivered: Vec<Vec<(Uuid, Bytes)>>,
-    rows: usize,
+    runs: usize,
 }
 
 fn at(i: usize) -> SocketAddr {
@@ -44,11 +45,11 @@ fn at(i: usize) -> SocketAddr {
 }
 
 impl Cluster {
-    fn formed(told: Told, loss: u64) -> Self {
-        Self::with(&StackPlan::in_process(), told, loss)
+    fn formed(mode: Submit, loss: u64) -> Self {
+        Self::with(&StackPlan::in_process(), mode, loss)
     }
 
-    fn with(plan: &StackPlan, told: Told, loss: u64) -> Self {
+    fn with(plan: &StackPlan, mode: Submit, loss: u64) -> Self {
         let node = |i: usize| {
             let env = NodeEnv {
                 local: capabilities::tagged((i as u64 + 1) << 32, 5, plan.capabilities()),
@@ -63,13 +64,13 @@ impl Cluster {
             nodes: (0..MEMBERS).map(node).collect(),
             mailboxes: (0..MEMBERS).map(|_| VecDeque::new()).collect(),
             now: Time::ZERO,
-            told,
+            mode,
             consuming: true,
             loss: 0,
             rng: Rng::new(7),
             packets: (0..MEMBERS).map(|_| Vec::new()).collect(),
             delivered: (0..MEMBERS).map(|_| Vec::new()).collect(),
-            rows: 0,
+            runs: 0,
         };
         for n in &mut c.nodes {
             n.submit(c.now, Command::Connect { cluster: Bytes::from_static(b"demo") });
@@ -81,9 +82,9 @@ impl Cluster {
     }
 
     fn send(&mut self, i: usize, sends: Vec<send::SendRequest>) {
-        match self.told {
-            Told::InRuns => self.nodes[i].submit_sends(self.now, sends),
-            Told::OneByOne => {
+        match self.mode {
+            Submit::InRuns => self.nodes[i].submit_sends(self.now, sends),
+            Submit::OneByOne => {
                 for send in sends {
                     self.nodes[i].submit(self.now, Command::Send(send));
                 }
@@ -110,12 +111,12 @@ impl Cluster {
             node.end_turn(self.now);
             let events: Vec<AppEvent> = core::iter::from_fn(|| node.poll_app()).collect();
             for ev in events {
-                self.rows += usize::from(matches!(ev, AppEvent::Deliver(MessageBatch::Run(_))));
+                self.runs += usize::from(matches!(ev, AppEvent::Deliver(MessageBatch::Run(_))));
                 let d = match ev {
                     AppEvent::Deliver(MessageBatch::List(d)) => d,
-                    AppEvent::Deliver(MessageBatch::Run(row)) => {
-                        let consumed = row.consumed();
-                        let d = MessageBatch::Run(row).into_list();
+                    AppEvent::Deliver(MessageBatch::Run(run)) => {
+                        let consumed = run.consumed();
+                        let d = MessageBatch::Run(run).into_list();
                         assert_eq!(consumed.as_slice(), d.consumed(), "receipts are the same");
                         d
                     }
@@ -145,14 +146,14 @@ impl Cluster {
         busy
     }
 
-    /// What member `i` has delivered of `of`, in order.
+    /// Returns the payloads from member `of` that member `i` has delivered, in order.
     fn of(&self, i: usize, of: usize) -> Vec<&Bytes> {
         let src = self.nodes[of].stack().local();
         self.delivered[i].iter().filter(|(from, _)| *from == src).map(|(_, b)| b).collect()
     }
 }
 
-/// What the members send in one turn: mostly small multicasts, and now and then something else.
+/// Generates the sends of one turn: mostly small plain multicasts, with a few other kinds.
 fn sends(rng: &mut Rng, count: &mut u32) -> Vec<send::SendRequest> {
     let n = [0, 1, 2, 30, 300][rng.below(5) as usize];
     let one = |_| {
@@ -176,9 +177,9 @@ fn sends(rng: &mut Rng, count: &mut u32) -> Vec<send::SendRequest> {
     (0..n).map(one).collect()
 }
 
-/// Everybody sends for a while.
-fn history(told: Told, loss: u64) -> Cluster {
-    let mut c = Cluster::formed(told, loss);
+/// Runs a cluster in which all members send for a while.
+fn history(mode: Submit, loss: u64) -> Cluster {
+    let mut c = Cluster::formed(mode, loss);
     let (mut rng, mut count) = (Rng::new(42), 0);
     for _ in 0..60 {
         for i in 0..MEMBERS {
@@ -193,55 +194,55 @@ fn history(told: Told, loss: u64) -> Cluster {
 }
 
 #[test]
-fn rows_and_single_messages_are_the_same_on_the_wire_and_above() {
-    let (rows, single) = (history(Told::InRuns, 0), history(Told::OneByOne, 0));
-    assert!(rows.rows > 100, "{} rows were delivered", rows.rows);
+fn runs_match_single_messages_on_wire_and_delivery() {
+    let (runs, single) = (history(Submit::InRuns, 0), history(Submit::OneByOne, 0));
+    assert!(runs.runs > 100, "{} runs were delivered", runs.runs);
     for i in 0..MEMBERS {
-        assert!(rows.delivered[i].len() > 1000);
+        assert!(runs.delivered[i].len() > 1000);
         for of in 0..MEMBERS {
-            assert!(rows.of(i, of) == single.of(i, of), "what {i} has delivered of {of}");
+            assert!(runs.of(i, of) == single.of(i, of), "deliveries from {of} at {i}");
         }
-        assert!(rows.packets[i] == single.packets[i], "the packets of {i} to the group");
+        assert!(runs.packets[i] == single.packets[i], "the packets of {i} to the group");
     }
 }
 
 #[test]
-fn with_loss_rows_come_apart_and_everything_arrives_in_order() {
-    let (rows, single) = (history(Told::InRuns, 5), history(Told::OneByOne, 0));
-    assert!(rows.rows > 50, "{} rows were delivered", rows.rows);
+fn runs_deliver_all_messages_under_loss() {
+    let (runs, single) = (history(Submit::InRuns, 5), history(Submit::OneByOne, 0));
+    assert!(runs.runs > 50, "{} runs were delivered", runs.runs);
     for i in 0..MEMBERS {
         for of in 0..MEMBERS {
-            let mut got = rows.of(i, of);
+            let mut got = runs.of(i, of);
             let mut sent = single.of(i, of);
-            assert_eq!(got.len(), sent.len(), "what {i} has delivered of {of}");
+            assert_eq!(got.len(), sent.len(), "deliveries from {of} at {i}");
             got.sort();
             sent.sort();
-            assert!(got == sent, "what {i} has delivered of {of}");
+            assert!(got == sent, "deliveries from {of} at {i}");
         }
     }
 }
 
 #[test]
-fn a_row_is_charged_and_counted_as_its_messages() {
-    let credits = |told| {
-        let mut c = Cluster::formed(told, 0);
+fn run_is_charged_like_its_messages() {
+    let credits = |mode| {
+        let mut c = Cluster::formed(mode, 0);
         c.consuming = false;
         let payloads = (1..=200).map(|n| Bytes::from([9].repeat(n)));
         c.send(1, payloads.map(send_of).collect());
         c.pass(Duration::from_millis(5));
         let of = |n: &Node| match n.stack().ask(|reply| Query::Credits(Pool::Multicast, reply)) {
             Some(accounts) => accounts,
-            other => panic!("the stack has flow control, and says {other:?}"),
+            other => panic!("expected credit accounts, got {other:?}"),
         };
-        (c.rows, c.nodes.iter().map(of).collect::<Vec<_>>())
+        (c.runs, c.nodes.iter().map(of).collect::<Vec<_>>())
     };
-    let (rows, single) = (credits(Told::InRuns), credits(Told::OneByOne));
-    assert!(rows.0 >= MEMBERS);
-    assert_eq!(rows.1, single.1);
+    let (runs, single) = (credits(Submit::InRuns), credits(Submit::OneByOne));
+    assert!(runs.0 >= MEMBERS);
+    assert_eq!(runs.1, single.1);
 }
 
 #[test]
-fn only_a_payload_to_everybody_is_plain() {
+fn only_plain_multicasts_join_a_run() {
     let plain_one = || send_of(Bytes::from_static(b"payload"));
     assert_eq!(take_plain(&mut plain_one()), Some(Bytes::from_static(b"payload")));
     let changes: [fn(&mut send::SendRequest); 7] = [
@@ -261,14 +262,14 @@ fn only_a_payload_to_everybody_is_plain() {
 }
 
 #[test]
-fn the_messages_of_a_row_have_its_numbers_and_its_account() {
-    let mut row = MessageRun::sent(id(3), [&b"abc"[..], b"de"].map(Bytes::from_static).to_vec());
-    row.numbers = Some((crate::wire::ProtId::NAKACK2, i64::MAX));
-    row.account.pool = crate::Pool::Multicast;
-    row.account.floor = 3;
-    let sum = row.consumed().expect("there are messages");
+fn expanded_run_keeps_seqnos_and_account() {
+    let mut run = MessageRun::sent(id(3), [&b"abc"[..], b"de"].map(Bytes::from_static).to_vec());
+    run.numbers = Some((crate::wire::ProtId::NAKACK2, i64::MAX));
+    run.account.pool = crate::Pool::Multicast;
+    run.account.floor = 3;
+    let sum = run.consumed().expect("there are messages");
     assert_eq!((sum.messages, sum.bytes, sum.from), (2, 6, id(3)));
-    let batch = row.into_batch();
+    let batch = run.into_batch();
     let numbers: Vec<Option<i64>> =
         batch.messages().iter().map(|m| crate::types::message::multicast_number(m)).collect();
     assert_eq!(numbers, [Some(i64::MAX), Some(i64::MIN)]);
@@ -277,14 +278,14 @@ fn the_messages_of_a_row_have_its_numbers_and_its_account() {
 }
 
 #[test]
-fn rows_in_total_order_are_one_order_under_loss_and_return_all_their_credit() {
+fn ordered_runs_keep_order_and_credit_under_loss() {
     for (uniform, loss) in [(false, 0), (false, 10), (true, 10)] {
         let plan = StackPlan::in_process()
             .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
             .with("FRAG2", "frag_size", "4000")
             .with("MFC", "max_credits", "50000")
             .with("UFC", "max_credits", "30000");
-        let mut c = Cluster::with(&plan, Told::InRuns, loss);
+        let mut c = Cluster::with(&plan, Submit::InRuns, loss);
         let size = |n: u32| if n % 333 == 7 { 2500 } else { 1 + n as usize % 60 };
         let payloads: Vec<Bytes> =
             (0..1000u32).map(|n| n.to_be_bytes().repeat(size(n)).into()).collect();
@@ -293,7 +294,7 @@ fn rows_in_total_order_are_one_order_under_loss_and_return_all_their_credit() {
             c.pass(Duration::from_millis(5));
         }
         c.pass(Duration::from_secs(20));
-        assert!(c.rows > 20, "{} rows were delivered", c.rows);
+        assert!(c.runs > 20, "{} runs were delivered", c.runs);
         for (i, node) in c.nodes.iter().enumerate() {
             assert!(c.delivered[i] == c.delivered[0], "the order at {i}");
             assert!(c.of(0, i).into_iter().eq(&payloads), "the messages of {i}");
@@ -306,8 +307,8 @@ fn rows_in_total_order_are_one_order_under_loss_and_return_all_their_credit() {
 }
 
 #[test]
-fn after_an_overrun_senders_have_no_more_credit_than_the_socket_holds() {
-    let mut c = Cluster::formed(Told::InRuns, 0);
+fn overrun_limits_credit_to_the_socket_buffer() {
+    let mut c = Cluster::formed(Submit::InRuns, 0);
     c.nodes[0].submit(c.now, Command::Overrun(900_000));
     let confined_by = c.nodes[0].stack().local();
     let credit = |c: &Cluster| match c.nodes[1]
@@ -315,16 +316,16 @@ fn after_an_overrun_senders_have_no_more_credit_than_the_socket_holds() {
         .ask(|reply| Query::Credits(Pool::Multicast, reply))
     {
         Some(all) => all.iter().find(|a| a.peer == confined_by).expect("a member").balance,
-        other => panic!("the stack has flow control, and says {other:?}"),
+        other => panic!("expected credit accounts, got {other:?}"),
     };
     let at_first = credit(&c);
     for turn in 1..=60 {
         c.send(1, (0..20).map(|_| send_of([7].repeat(10_000).into())).collect());
         c.pass(Duration::from_millis(10));
         assert_eq!(c.of(0, 1).len(), turn * 20, "nothing waits");
-        // By then it has used up what it had before.
+        // By turn 25, the sender has used up its initial credit.
         assert!(turn < 25 || credit(&c) <= 300_000);
     }
     c.pass(Duration::from_millis(410));
-    assert_eq!(credit(&c), at_first, "who is silent may be waiting for more than a share");
+    assert_eq!(credit(&c), at_first, "an idle sender may need more than its share");
 }

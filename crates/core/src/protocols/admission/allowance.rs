@@ -1,27 +1,28 @@
 //! Bounds the reliable messages that bypass flow control with the flag `NO_FC`.
 //!
 //! Each destination has a token bucket. A `NO_FC` message takes its size from it, and every four
-//! bytes that flow control admits put one byte back. A message for which the bucket has too little
+//! bytes that flow control admits put one byte back. A message that exceeds the bucket's content
 //! loses its flag and waits for credit like any other. A receiver that stops consuming stops the
-//! admissions, so it queues at most [`ALLOWANCE`] and a quarter of its flow-controlled backlog of
-//! such messages. This needs no acknowledgement, and so works with every stack and with JGroups.
+//! admissions, so its backlog of such messages is at most [`ALLOWANCE`] plus a quarter of its
+//! flow-controlled backlog. This needs no acknowledgement, and so works with every stack and with
+//! JGroups.
 
 use crate::protocols::reliable::LEAST_COST;
 use crate::{OpId, Uuid, View};
 use alloc::collections::BTreeMap;
 
-/// The size of each bucket, in bytes.
+/// The size of each destination's token bucket for reliable `NO_FC` messages, in bytes.
 pub const ALLOWANCE: u64 = 2_000_000;
 
-/// Flow-controlled bytes that put one byte back.
+/// The number of flow-controlled bytes that refill one byte.
 const REFILL_RATIO: u64 = 4;
 
-/// The buckets of all destinations; `None` is that of multicasts.
+/// The buckets of all destinations; `None` is the multicast bucket.
 #[derive(Debug, Default)]
 pub(super) struct Allowance {
     /// Bytes missing from each bucket that is not full.
     spent: BTreeMap<Option<Uuid>, u64>,
-    /// Calls that refill a bucket if they succeed, with the size of their message.
+    /// Operations that refill a bucket if they succeed, with the size of their message.
     pending: BTreeMap<OpId, (Option<Uuid>, u64)>,
 }
 
@@ -43,10 +44,11 @@ impl Allowance {
         allowed
     }
 
-    /// Notes a flow-controlled message. One with a call counts only once the call has succeeded.
-    pub(super) fn refill(&mut self, dest: Option<Uuid>, bytes: u64, call: Option<OpId>) {
+    /// Records a flow-controlled message. If it belongs to an operation, it counts only once that
+    /// has succeeded.
+    pub(super) fn refill(&mut self, dest: Option<Uuid>, bytes: u64, operation: Option<OpId>) {
         let Some(spent) = self.spent.get_mut(&dest) else { return };
-        if let Some(op) = call {
+        if let Some(op) = operation {
             self.pending.insert(op, (dest, bytes));
             return;
         }
@@ -56,8 +58,8 @@ impl Allowance {
         }
     }
 
-    /// Notes the end of a call.
-    pub(super) fn call_ended(&mut self, op: OpId, sent: bool) {
+    /// Records the completion of an operation.
+    pub(super) fn operation_ended(&mut self, op: OpId, sent: bool) {
         if let Some((dest, bytes)) = self.pending.remove(&op).filter(|_| sent) {
             self.refill(dest, bytes, None);
         }
@@ -89,9 +91,9 @@ mod tests {
         assert!(allowance.take(None, ALLOWANCE, || true));
         allowance.refill(None, 4_000, Some(OpId(1)));
         allowance.refill(None, 4_000, Some(OpId(2)));
-        allowance.call_ended(OpId(1), false);
+        allowance.operation_ended(OpId(1), false);
         assert!(!allowance.take(None, 1, || true));
-        allowance.call_ended(OpId(2), true);
+        allowance.operation_ended(OpId(2), true);
         assert!(!allowance.take(None, 1_001, || true));
         assert!(allowance.take(None, 1_000, || true));
     }

@@ -1,7 +1,9 @@
-//! Between a close and the leave (decision 048). Nobody delivers messages of who has left, so what was
-//! accepted goes out first, and its receivers confirm it.
+//! The phase between closing the channel and leaving the group (decision 048).
+//!
+//! Members do not deliver the messages of a sender that has left. Accepted messages are therefore
+//! sent first, and their receivers confirm them.
 
-use super::queues::{LineKey, Waiting};
+use super::queues::{QueueKey, Waiting};
 use super::{Admission, State};
 use crate::stack::query::Outstanding;
 use crate::{
@@ -10,74 +12,80 @@ use crate::{
 };
 use core::time::Duration;
 
-/// Time to look again.
+/// Timer for checking the progress of a lingering close.
 pub(super) const LINGER: TimerKey = TimerKey(u64::MAX - 2);
 
-/// How long a leave waits for messages at most.
+/// The maximum time for which a leave waits for accepted messages.
 pub const LONGEST_LINGER: Duration = Duration::from_secs(10);
-/// The same while nothing moves.
-const PATIENCE: Duration = Duration::from_secs(2);
-const FIRST_LOOK: Duration = Duration::from_millis(2);
-const RAREST_LOOK: Duration = Duration::from_millis(100);
+/// The maximum time for which it waits without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A leave that waits.
+/// A leave that waits for accepted messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lingering {
     began: Time,
-    rest: Outstanding,
-    /// When `rest` last changed.
-    moved: Time,
-    /// Everything has left, and the receivers were asked.
-    asked: bool,
+    outstanding: Outstanding,
+    /// When `outstanding` last changed.
+    last_progress: Time,
+    /// Whether all messages were sent and confirmation was requested.
+    confirming: bool,
 }
 
 impl Admission {
-    /// Ends the calls of the application. Whether the leave goes on at once.
+    /// Ends the application's operations. Returns `Flow::Pass` if the leave proceeds immediately.
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) -> Flow {
         if matches!(self.state, State::Lingering(_)) {
             return Flow::Stop;
         }
         self.state = State::Closed;
-        let call = |_: LineKey, w: &Waiting| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
-        self.refuse_waiting(call, cx);
+        let closed = |_: QueueKey, w: &Waiting| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
+        self.refuse_waiting(closed, cx);
         if self.addressed.is_empty() {
             return Flow::Pass;
         }
-        let (began, rest) = (cx.now, Outstanding::default());
-        self.state = State::Lingering(Lingering { began, rest, moved: began, asked: false });
+        let (began, outstanding) = (cx.now, Outstanding::default());
+        self.state = State::Lingering(Lingering {
+            began,
+            outstanding,
+            last_progress: began,
+            confirming: false,
+        });
         cx.raise(Dir::Down, MembershipEvent::Closing);
-        // Whatever waits below after this was accepted.
-        for &op in self.calls.keys() {
+        // After this, only accepted messages remain queued below.
+        for &op in self.operations.keys() {
             cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
         }
         cx.arm(LINGER, began);
         Flow::Stop
     }
 
-    /// Leaves, or waits a little longer.
+    /// Leaves if all messages are confirmed or a timeout has expired; otherwise schedules the next
+    /// check.
     pub(super) fn linger(&mut self, cx: &mut Cx<'_>) {
         let State::Lingering(wait) = &self.state else { return };
         let mut wait = wait.clone();
-        let unsent = if wait.asked { None } else { self.unsent(cx) };
-        let all_left = unsent.is_none();
-        let rest = match wait.asked {
+        let unsent = if wait.confirming { None } else { self.unsent(cx) };
+        let all_sent = unsent.is_none();
+        let outstanding = match wait.confirming {
             true => cx.ask_below(|reply| Query::Unconfirmed(reply)),
             false => Some(unsent.unwrap_or_default()),
         };
-        let Some(rest) = rest else { return self.leave(cx) };
-        if rest != wait.rest {
-            (wait.rest, wait.moved) = (rest, cx.now);
+        let Some(outstanding) = outstanding else { return self.leave(cx) };
+        if outstanding != wait.outstanding {
+            (wait.outstanding, wait.last_progress) = (outstanding, cx.now);
         }
-        let still = cx.now.since(wait.moved);
-        if still >= PATIENCE || cx.now.since(wait.began) >= LONGEST_LINGER {
-            cx.notify_app(AppEvent::Undelivered { by: wait.rest.by });
+        let stalled = cx.now.since(wait.last_progress);
+        if stalled >= STALL_TIMEOUT || cx.now.since(wait.began) >= LONGEST_LINGER {
+            cx.notify_app(AppEvent::Undelivered { by: wait.outstanding.by });
             return self.leave(cx);
         }
-        if all_left {
-            wait.asked = true;
+        if all_sent {
+            wait.confirming = true;
             self.addressed.iter().for_each(|to| cx.raise(Dir::Down, AckEvent::Confirm(*to)));
         }
-        cx.arm(LINGER, cx.now + still.clamp(FIRST_LOOK, RAREST_LOOK));
+        cx.arm(LINGER, cx.now + stalled.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
         self.state = State::Lingering(wait);
     }
 
@@ -87,7 +95,7 @@ impl Admission {
         cx.raise(Dir::Down, MembershipEvent::Disconnect);
     }
 
-    /// Nothing is waited for any longer.
+    /// Closes the layer without further waiting, and refuses all queued messages.
     pub(super) fn shut(&mut self, cx: &mut Cx<'_>) {
         self.state = State::Closed;
         self.addressed.clear();
@@ -97,7 +105,7 @@ impl Admission {
     pub(super) fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
         let below = cx.ask_below(|reply| Query::Unsent(reply));
         let Some(first) = self.waiting.values().flatten().next() else { return below };
-        let by = self.room_for(&first.msg, cx).limited_by;
+        let by = self.capacity_for(&first.msg, cx).limited_by;
         Some(Outstanding { count: self.count + below.map_or(0, |r| r.count), by })
     }
 }

@@ -1,9 +1,9 @@
-//! The top layer: where calls of the application enter and wait their turn.
+//! The admission layer, where application operations enter the stack (decision 004).
 //!
-//! It checks what can be checked before anything is committed, keeps what the lines below have no
-//! room for, in order, and watches the deadlines of calls. A message that went down is out of its
-//! hands: taking it back is asked of the layers below, and works until flow control admits it
-//! (DECISIONS 11, 12). Without flow control nothing ever waits here.
+//! It validates a send before anything is committed, queues messages in order while the layers
+//! below have no capacity, and enforces the deadlines of operations. A message that was passed down
+//! can only be withdrawn by the layers below, and only until flow control admits it. Without
+//! backpressure from below, messages are not queued here.
 
 mod allowance;
 mod lingering;
@@ -35,42 +35,45 @@ use allowance::Allowance;
 use core::time::Duration;
 use lingering::{LINGER, Lingering};
 use queues::{
-    LineKey, Lines, To, Waiting, covers_earlier, held_up_by, is_queued, key_of, new_first, room,
-    subset, would_overtake,
+    QueueKey, Queues, To, Waiting, capacity, covers_earlier, held_up_by, is_queued, key_of,
+    start_head_wait, subset, would_overtake,
 };
 
 crate::attributes! {
-    /// The top layer.
+    /// The admission layer, which queues sends under backpressure.
     pub struct AdmissionConfig for "ADMISSION" {
-        /// Messages that may wait above the protocols, all destinations together; beyond it sends
-        /// are refused with "would block". Default 100,000.
+        /// Maximum number of messages queued above the protocols, for all destinations together.
+        /// Further sends are refused with "would block". Default 100,000.
         max_waiting: u64 = 100_000,
     }
 }
 
-/// The top layer of every stack.
+/// The layer that admits application operations. It is above all configured protocols, and below
+/// the RPC correlator.
 #[derive(Debug)]
 pub struct Admission {
     config: AdmissionConfig,
     state: State,
-    /// What waits for room, by line.
-    waiting: Lines,
+    /// The messages that wait for capacity, by queue.
+    waiting: Queues,
     /// The serial number of the next message.
     serial: u64,
     backlog: app::Backlog,
     allowance: Allowance,
     count: u64,
     /// The application's operations that have not completed.
-    calls: BTreeMap<OpId, Pending>,
-    /// Calls whose time was over.
+    operations: BTreeMap<OpId, Pending>,
+    /// The number of operations whose deadline expired.
     expired: u64,
-    /// What the layers below were told last.
-    told_pending: bool,
-    /// Too many own multicasts are not stable: no more are let down, whatever else exempts them.
+    /// The value of the last `CallsPending` event.
+    reported_pending: bool,
+    /// Whether too many of this member's multicasts are unstable. No more are passed down then,
+    /// even if they are otherwise exempt.
     window_full: bool,
-    /// How long a multicast and a unicast may wait before the call fails, if it is to fail.
-    patience: [Option<Duration>; 2],
-    /// To whom (`None`: all) something was sent of which nobody is told whether it has arrived.
+    /// The maximum wait for credit of a multicast and of a unicast, if such sends are to fail.
+    send_timeouts: [Option<Duration>; 2],
+    /// The destinations (`None` for all members) of messages that were sent without an
+    /// acknowledgement or a reply to confirm their arrival.
     addressed: BTreeSet<Option<Uuid>>,
     /// The view against which the destinations of waiting messages were last checked.
     checked_view: Option<ViewId>,
@@ -89,11 +92,11 @@ enum Pending {
 
 #[derive(Debug, PartialEq, Eq)]
 enum State {
-    /// No view was installed since the application connected.
+    /// No view has been installed since the application connected.
     Joining,
     /// Messages can be sent.
     Open,
-    /// The application has closed, and what it has sent is not through.
+    /// The application has closed the channel, and its messages are not confirmed yet.
     Lingering(Lingering),
     /// The member has left or is leaving.
     Closed,
@@ -105,17 +108,19 @@ impl State {
     }
 }
 
-/// How long a call waits before the application hears who limits it (DECISIONS 16).
+/// The time for which a message is blocked before the application is notified.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
-/// What was let down was taken: perhaps there is room for more.
+/// Timer for passing down more queued messages after the layers below have processed the previous
+/// ones.
 const RETRY: TimerKey = TimerKey(u64::MAX - 1);
 
-/// Reports; every other timer but [`RETRY`] and [`LINGER`] is the deadline of the call of that number.
+/// Timer for `Blocked` events. Every other key except [`RETRY`] and [`LINGER`] is the deadline of
+/// the operation with that id.
 const REPORT: TimerKey = TimerKey(u64::MAX);
 
 impl Admission {
-    /// With this configuration.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: AdmissionConfig) -> Self {
         Self {
@@ -126,11 +131,11 @@ impl Admission {
             backlog: app::Backlog::default(),
             allowance: Allowance::default(),
             count: 0,
-            calls: BTreeMap::new(),
+            operations: BTreeMap::new(),
             expired: 0,
-            told_pending: false,
+            reported_pending: false,
             window_full: false,
-            patience: [None; 2],
+            send_timeouts: [None; 2],
             addressed: BTreeSet::new(),
             checked_view: None,
         }
@@ -143,16 +148,17 @@ impl Admission {
             && send.op.is_some()
             && let Some((level, timeout)) = cx.ask_below(|reply| Query::SyncDefaults(reply))
         {
-            // The timeout counts from the call, and so includes the wait for credit.
+            // The timeout starts now, and so includes the wait for credit.
             send.sync = Some(send::AckOptions { level, timeout: Some(timeout), to: None });
         }
         let until = send.sync.as_ref().and_then(|s| s.timeout).map(|t| cx.now + t);
-        // What is admitted by then goes on: it is taken back only while it waits.
-        let patience = self.patience[usize::from(send.message.dest.is_some())];
-        let bears = patience.map(|p| cx.now + p);
-        let deadline = send.deadline.into_iter().chain(until).chain(bears).min();
+        // A deadline withdraws the message only if it has not been admitted by then.
+        let timeout = self.send_timeouts[usize::from(send.message.dest.is_some())];
+        let credit_deadline = timeout.map(|t| cx.now + t);
+        let deadline = send.deadline.into_iter().chain(until).chain(credit_deadline).min();
         let token = send.op.map(|op| {
-            self.calls.insert(op, if deadline.is_some() { Pending::Timed } else { Pending::Below });
+            self.operations
+                .insert(op, if deadline.is_some() { Pending::Timed } else { Pending::Below });
             cx.app_token(op)
         });
         if let Some(why) = self.refusal(&send, cx) {
@@ -162,14 +168,15 @@ impl Admission {
         msg.sync = send.sync.map(|s| Box::new(SyncRequest { level: s.level, until, to: s.to }));
         msg.token = token;
         if msg.sync.is_some() {
-            // Its caller does wait.
+            // The caller waits for the acknowledgements.
             msg.flags -= Flags::RSVP_NB;
         }
         if msg.sync.is_some() || msg.has(Flags::RSVP) {
-            // Without a sequence number it could neither be repeated nor cover earlier messages.
+            // Without a sequence number it could neither be retransmitted nor cover earlier
+            // messages.
             msg.flags -= Flags::NO_RELIABILITY;
         } else if msg.has(Flags::NO_RELIABILITY) {
-            // If the message were lost, its id would stay in use for ever.
+            // If the message were lost, its id would never be released.
             msg.flags -= Flags::RSVP_NB;
         }
         if let (Some(op), Some(at)) = (send.op, deadline) {
@@ -181,29 +188,30 @@ impl Admission {
         self.enter(msg, send.try_only, cx);
     }
 
-    /// Lets the message down if there is room for it and nothing of its line waits; else it waits.
+    /// Passes the message down if there is capacity and its queue is empty; otherwise queues or
+    /// refuses it.
     fn enter(&mut self, mut msg: Message, try_only: bool, cx: &mut Cx<'_>) {
         msg.serial = self.next_serial();
         let key = key_of(&msg);
         let bytes = msg.length() as u64;
         let behind = self.waiting.contains_key(&key);
-        let mut room = self.room_for(&msg, cx);
-        if msg.token.is_some() && outside(cx).is_some() {
-            room.line_open = false;
-            room.limited_by = awaited(cx);
+        let mut capacity = self.capacity_for(&msg, cx);
+        if msg.token.is_some() && suspended(cx).is_some() {
+            capacity.queue_open = false;
+            capacity.limited_by = primary_blockers(cx);
         }
-        let enters = !behind && room.line_open;
+        let enters = !behind && capacity.queue_open;
         if !enters && (try_only || self.count >= self.config.max_waiting) {
-            return cx.discard(&mut msg, SendRefusal::WouldBlock { by: room.limited_by });
+            return cx.discard(&mut msg, SendRefusal::WouldBlock { by: capacity.limited_by });
         }
         if try_only {
-            // Whether it can leave at once is seen by the layer that would keep it.
+            // The layer that would queue the message decides whether it can be sent immediately.
             msg.hints |= Hints::DONT_BLOCK;
         }
         if enters {
-            return self.let_down(msg, false, cx);
+            return self.pass_down(msg, false, cx);
         }
-        let waiting = Waiting { msg, bytes, first_since: cx.now, reported: false };
+        let waiting = Waiting { msg, bytes, head_since: cx.now, reported: false };
         self.waiting.entry(key).or_default().push_back(waiting);
         self.count += 1;
         self.rearm(cx);
@@ -214,23 +222,23 @@ impl Admission {
         self.serial - 1
     }
 
-    /// Passes a message to the layers below. `behind_others`: messages were passed in this step
-    /// that those layers do not know of yet.
-    fn let_down(&mut self, mut msg: Message, behind_others: bool, cx: &mut Cx<'_>) {
+    /// Passes a message to the layers below. `behind_others` means that earlier messages were
+    /// passed in this step, and those layers have not seen them yet.
+    fn pass_down(&mut self, mut msg: Message, behind_others: bool, cx: &mut Cx<'_>) {
         if !msg.has(Flags::NO_RELIABILITY) {
             if msg.has(Flags::NO_FC) && !self.may_bypass_credit(&msg, behind_others, cx) {
                 msg.flags -= Flags::NO_FC;
             }
             if !msg.has(Flags::NO_FC) && subset(&msg).is_empty() {
                 let dest = msg.dest.as_ref().and_then(Address::uuid);
-                let call = msg.token.as_ref().and_then(SendToken::op);
-                self.allowance.refill(dest, msg.length() as u64, call);
+                let op = msg.token.as_ref().and_then(SendToken::op);
+                self.allowance.refill(dest, msg.length() as u64, op);
             }
         }
         cx.send_down(msg);
     }
 
-    /// Whether a reliable message keeps the flag `NO_FC`. It does not if it would break the
+    /// Returns whether a reliable message keeps the flag `NO_FC`. It does not if it would break the
     /// sender's order, escape its own acknowledgement's coverage, or exceed the allowance.
     fn may_bypass_credit(&mut self, msg: &Message, behind_others: bool, cx: &Cx<'_>) -> bool {
         let key = key_of(msg);
@@ -248,53 +256,54 @@ impl Admission {
             Path::OutOfBand | Path::Regular => behind_others || earlier.matches_below(cx),
         };
         let (bytes, window_full) = (msg.length() as u64, self.window_full);
-        let would_wait = || !room(key, bytes, window_full, cx).immediate;
+        let would_wait = || !capacity(key, bytes, window_full, cx).immediate;
         !overtakes && self.allowance.take(dest, bytes, would_wait)
     }
 
-    /// Why the message cannot be sent at all, if so.
+    /// Returns the reason why the message cannot be sent at all, if there is one.
     fn refusal(&self, send: &send::SendRequest, cx: &Cx<'_>) -> Option<SendRefusal> {
         if self.state != State::Open || cx.group().view.is_none() {
             return Some(SendRefusal::Closed);
         }
         let dest = match &send.message.dest {
             Some(a @ (Address::Uuid(_) | Address::Flags(_) | Address::Extended(_))) => a.uuid(),
-            // Physical addresses and those of other sites are for the layers that know them.
+            // Physical and site addresses are left to the layers that handle them.
             Some(Address::Ip(_) | Address::Site(_) | Address::SiteMaster(_))
             | Some(Address::Millis(_))
             | None => None,
         };
         let subset = send.sync.iter().flat_map(|s| s.to.iter().flatten().copied());
-        if let Some(stranger) = dest.into_iter().chain(subset).find(|m| !cx.is_member(*m)) {
-            return Some(SendRefusal::NotMember(stranger));
+        if let Some(non_member) = dest.into_iter().chain(subset).find(|m| !cx.is_member(*m)) {
+            return Some(SendRefusal::NotMember(non_member));
         }
         if let Some(refusal) = too_large(&send.message, cx) {
             return Some(refusal);
         }
-        if send.op.is_some() && outside(cx) == Some(PrimaryStatus::No) {
+        if send.op.is_some() && suspended(cx) == Some(PrimaryStatus::No) {
             return Some(SendRefusal::NotPrimary);
         }
         let no_rsvp = send.sync.is_some() && cx.ask_below(|reply| Query::Syncs(reply)).is_none();
         no_rsvp.then_some(SendRefusal::NoRsvp)
     }
 
-    /// A call for a state is a call like others: while it waits, this member goes on granting
-    /// credit (DECISIONS 16).
-    fn fetch_state(&mut self, call: app::FetchState, cx: &mut Cx<'_>) {
-        self.calls.insert(call.op, Pending::Below);
+    /// Starts a state transfer. It counts as a pending operation, so this member keeps granting
+    /// credit as overdraft while it waits.
+    fn fetch_state(&mut self, request: app::FetchState, cx: &mut Cx<'_>) {
+        self.operations.insert(request.op, Pending::Below);
         let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
             (State::Lingering(_) | State::Closed, _) => StateEnd::Closed,
             (State::Joining | State::Open, None) => StateEnd::NotInStack,
             (State::Joining | State::Open, Some(_)) => {
-                return cx.raise(Dir::Down, StateEvent::FetchState(call));
+                return cx.raise(Dir::Down, StateEvent::FetchState(request));
             }
         };
-        cx.answer_fetch(call.op, Err(StateFailure { end, tried: Vec::new() }));
+        cx.answer_fetch(request.op, Err(StateFailure { end, tried: Vec::new() }));
     }
 
-    /// RSVP answers the call, and keeps its time: what it waits for was sent already.
+    /// Starts a flush. RSVP completes it and enforces its timeout, because it waits only for
+    /// messages that were already sent.
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
-        self.calls.insert(op, Pending::Below);
+        self.operations.insert(op, Pending::Below);
         let why = match cx.ask_below(|reply| Query::Syncs(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
@@ -316,54 +325,58 @@ impl Admission {
             false => Err(SendRefusal::Closed),
         };
         let Some(op) = op else { return };
-        self.calls.insert(op, if routed == Ok(Dir::Up) { Pending::Above } else { Pending::Below });
+        self.operations
+            .insert(op, if routed == Ok(Dir::Up) { Pending::Above } else { Pending::Below });
         if let Err(why) = routed {
             let token = cx.app_token(op);
             cx.resolve(token, Err(why));
         }
     }
 
-    fn room(&self, key: LineKey, bytes: u64, cx: &Cx<'_>) -> SendCapacity {
-        room(key, bytes, self.window_full, cx)
+    fn capacity(&self, key: QueueKey, bytes: u64, cx: &Cx<'_>) -> SendCapacity {
+        capacity(key, bytes, self.window_full, cx)
     }
 
-    /// Whether this message may go down, and which members hold it up otherwise.
-    fn room_for(&self, msg: &Message, cx: &Cx<'_>) -> SendCapacity {
-        let mut room = self.room(key_of(msg), msg.length() as u64, cx);
+    /// Returns whether this message may be passed down, and which members block it otherwise.
+    fn capacity_for(&self, msg: &Message, cx: &Cx<'_>) -> SendCapacity {
+        let mut capacity = self.capacity(key_of(msg), msg.length() as u64, cx);
         if let Some(member) = held_up_by(&self.waiting, msg) {
-            (room.line_open, room.limited_by) = (false, [member].into());
+            (capacity.queue_open, capacity.limited_by) = (false, [member].into());
         } else if would_overtake(&self.waiting, msg, cx) {
-            room.line_open = false;
+            capacity.queue_open = false;
             if let Some(unsent) = cx.ask_below(|reply| Query::Unsent(reply)) {
-                room.limited_by = unsent.by;
+                capacity.limited_by = unsent.by;
             }
         }
-        room
+        capacity
     }
 
-    /// Lets down what there is room for, line by line, each in order.
+    /// Passes down as many queued messages as there is capacity for, each queue in order.
     fn retry(&mut self, cx: &mut Cx<'_>) {
         self.refuse_to_departed(cx);
-        // Nothing goes down before this layer returns, so what was let down is counted here.
+        // Messages go down only after this layer returns, so their total is tracked here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
-        let outside = outside(cx).is_some();
+        let suspended = suspended(cx).is_some();
         let mut ids = match cx.ask_below(|reply| Query::Syncs(reply)) {
             Some(open) => (MAX_OUTSTANDING as u64).saturating_sub(open),
             _ => u64::MAX,
         };
         for key in self.waiting.keys().copied().collect::<Vec<_>>() {
             let Some(mut queue) = self.waiting.remove(&key) else { continue };
-            let mut room = self.room(key, queue.front().map_or(0, |w| w.bytes), cx);
-            if let (To::All, Some(left)) = (key.0, cx.ask_below(|reply| Query::OwnRoom(reply))) {
-                room.free_bytes = room.free_bytes.min(left);
+            let mut capacity = self.capacity(key, queue.front().map_or(0, |w| w.bytes), cx);
+            if let (To::All, Some(left)) =
+                (key.0, cx.ask_below(|reply| Query::SendWindowCapacity(reply)))
+            {
+                capacity.free_bytes = capacity.free_bytes.min(left);
             }
-            let mut open = room.line_open;
-            // Calls wait for the view to be the primary one; what was accepted while it was goes on.
+            let mut open = capacity.queue_open;
+            // Operations wait for the view to become primary; messages that were accepted while it
+            // was primary proceed.
             while open
                 && ids > 0
                 && let Some(next) = queue.front()
-                && (next.op().is_none() || !outside)
+                && (next.op().is_none() || !suspended)
                 && held_up_by(&self.waiting, &next.msg).is_none()
             {
                 let path = Path::of(&next.msg, key.0 == To::All, cx);
@@ -381,24 +394,24 @@ impl Admission {
                 bytes = bytes.saturating_add(w.bytes);
                 messages += 1;
                 ids -= u64::from(w.msg.sync.is_some() || w.msg.has(Flags::RSVP | Flags::RSVP_NB));
-                open = bytes < room.free_bytes && messages < room.free_messages;
-                self.let_down(w.msg, messages > 1, cx);
-                new_first(&mut queue, cx.now);
+                open = bytes < capacity.free_bytes && messages < capacity.free_messages;
+                self.pass_down(w.msg, messages > 1, cx);
+                start_head_wait(&mut queue, cx.now);
             }
             if !queue.is_empty() {
                 self.waiting.insert(key, queue);
             }
         }
         if messages > 0 && !self.waiting.is_empty() {
-            // A line that this did not fill will not say that it has room again.
+            // A queue below that these messages did not fill will not emit `Writable`.
             cx.arm(RETRY, cx.now);
         }
         self.rearm(cx);
     }
 
-    /// Takes a call's message back, wherever it waits.
+    /// Withdraws an operation, in whichever layer it is pending.
     fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
-        match self.calls.get(&op) {
+        match self.operations.get(&op) {
             None => return,
             Some(Pending::Above) => return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause }),
             Some(Pending::Timed | Pending::Below) => {}
@@ -413,20 +426,20 @@ impl Admission {
         let Some(queue) = self.waiting.get_mut(&key) else { return };
         let taken = queue.remove(at);
         if at == 0 {
-            new_first(queue, cx.now);
+            start_head_wait(queue, cx.now);
         }
         if queue.is_empty() {
             self.waiting.remove(&key);
         }
         if let Some(mut w) = taken {
             self.count -= 1;
-            let why = cause.refusal(|| match outside(cx) {
-                Some(_) => awaited(cx),
-                None => self.room_for(&w.msg, cx).limited_by,
+            let why = cause.refusal(|| match suspended(cx) {
+                Some(_) => primary_blockers(cx),
+                None => self.capacity_for(&w.msg, cx).limited_by,
             });
             cx.discard(&mut w.msg, why);
         }
-        // It may have held up another line.
+        // The message may have blocked another queue.
         cx.arm(RETRY, cx.now);
         self.rearm(cx);
     }
@@ -440,7 +453,7 @@ impl Admission {
         };
         let view = view.clone();
         self.checked_view = Some(view.id);
-        let gone = |(to, _): LineKey, w: &Waiting| {
+        let gone = |(to, _): QueueKey, w: &Waiting| {
             let named = match &to {
                 To::One(member) => core::slice::from_ref(member),
                 To::All | To::Subset => subset(&w.msg),
@@ -451,10 +464,10 @@ impl Admission {
         self.refuse_waiting(gone, cx);
     }
 
-    /// Refuses what waits and `which` names.
+    /// Refuses the queued messages for which `which` returns a reason.
     fn refuse_waiting(
         &mut self,
-        which: impl Fn(LineKey, &Waiting) -> Option<SendRefusal>,
+        which: impl Fn(QueueKey, &Waiting) -> Option<SendRefusal>,
         cx: &mut Cx<'_>,
     ) {
         self.waiting.retain(|key, queue| {
@@ -470,19 +483,21 @@ impl Admission {
             });
             self.count -= (before - queue.len()) as u64;
             if first_goes {
-                new_first(queue, cx.now);
+                start_head_wait(queue, cx.now);
             }
             !queue.is_empty()
         });
         self.rearm(cx);
     }
 
-    /// What is said of the view has changed: sends wait, go on, or are refused; or we leave.
-    fn primacy_changed(&mut self, cx: &mut Cx<'_>) {
-        match (outside(cx), cx.group().primary) {
+    /// Handles a change of the view's primary status: sends wait, resume or are refused, or this
+    /// member leaves.
+    fn primary_status_changed(&mut self, cx: &mut Cx<'_>) {
+        match (suspended(cx), cx.group().primary) {
             (Some(PrimaryStatus::No), _) => {
-                let call = |_: LineKey, w: &Waiting| w.op().map(|_| SendRefusal::NotPrimary);
-                self.refuse_waiting(call, cx);
+                let not_primary =
+                    |_: QueueKey, w: &Waiting| w.op().map(|_| SendRefusal::NotPrimary);
+                self.refuse_waiting(not_primary, cx);
             }
             (_, Some(claim)) if claim.must_leave() && self.state == State::Open => {
                 // A minority must stop sending, so the leave does not wait for queued messages.
@@ -497,13 +512,13 @@ impl Admission {
 
     fn report(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
-        let due = |w: &Waiting| !w.reported && w.first_since + REPORT_AFTER <= now;
+        let due = |w: &Waiting| !w.reported && w.head_since + REPORT_AFTER <= now;
         for w in self.waiting.values().filter_map(VecDeque::front).filter(|w| due(w)) {
-            let by = match outside(cx) {
-                Some(_) => awaited(cx),
-                None => self.room_for(&w.msg, cx).limited_by,
+            let by = match suspended(cx) {
+                Some(_) => primary_blockers(cx),
+                None => self.capacity_for(&w.msg, cx).limited_by,
             };
-            cx.notify_app(AppEvent::Blocked { op: w.op(), by, since: w.first_since });
+            cx.notify_app(AppEvent::Blocked { op: w.op(), by, since: w.head_since });
         }
         for w in self.waiting.values_mut().filter_map(VecDeque::front_mut) {
             w.reported |= due(w);
@@ -512,7 +527,7 @@ impl Admission {
 
     fn rearm(&mut self, cx: &mut Cx<'_>) {
         let fronts = self.waiting.values().filter_map(VecDeque::front);
-        let due = fronts.filter(|w| !w.reported).map(|w| w.first_since + REPORT_AFTER).min();
+        let due = fronts.filter(|w| !w.reported).map(|w| w.head_since + REPORT_AFTER).min();
         match due {
             Some(at) => cx.arm(REPORT, at),
             None => cx.disarm(REPORT),
@@ -545,24 +560,24 @@ impl Protocol for Admission {
         self.shut(cx);
     }
 
-    /// A row goes down as a whole if each of its messages would go down at once.
-    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+    /// Passes a run down as a unit if each of its messages would be passed down immediately.
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let key = (To::All, false);
         let open = self.state == State::Open && cx.group().view.is_some();
-        if !open || self.waiting.contains_key(&key) || row.longest() as u64 > LARGEST {
+        if !open || self.waiting.contains_key(&key) || run.longest() as u64 > LARGEST {
             return RunFlow::Split;
         }
         self.addressed.insert(None);
-        let room = self.room(key, row.longest() as u64, cx);
-        let own = cx.ask_below(|reply| Query::OwnRoom(reply)).unwrap_or(u64::MAX);
-        let cost = row.cost(LEAST_COST);
-        let leaves = room.immediate && cost <= room.credit;
-        let may_wait = cost <= room.free_bytes && row.len() as u64 <= room.free_messages;
+        let capacity = self.capacity(key, run.longest() as u64, cx);
+        let own = cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX);
+        let cost = run.cost(LEAST_COST);
+        let leaves = capacity.immediate && cost <= capacity.credit;
+        let may_wait = cost <= capacity.free_bytes && run.len() as u64 <= capacity.free_messages;
         let fits = (leaves || may_wait) && cost <= own;
-        if !room.line_open || !fits {
+        if !capacity.queue_open || !fits {
             return RunFlow::Split;
         }
-        row.serial = self.next_serial();
+        run.serial = self.next_serial();
         self.allowance.refill(None, cost, None);
         RunFlow::Pass
     }
@@ -570,22 +585,22 @@ impl Protocol for Admission {
     fn on_command(&mut self, cmd: Command, cx: &mut Cx<'_>) {
         match cmd {
             Command::Send(send) => self.send(send, cx),
-            Command::Cancel(op) if !self.calls.contains_key(&op) => {
+            Command::Cancel(op) if !self.operations.contains_key(&op) => {
                 cx.raise(Dir::Down, AckEvent::OutcomeDiscarded(op));
             }
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
-            Command::FetchState(call) => self.fetch_state(call, cx),
+            Command::FetchState(request) => self.fetch_state(request, cx),
             Command::Flush { op, timeout } => self.flush(op, timeout, cx),
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {
-                    self.calls.insert(op, Pending::Below);
+                    self.operations.insert(op, Pending::Below);
                 }
                 cx.raise(Dir::Down, StateEvent::AnswerState(answer));
             }
             Command::TakeState(take) => cx.raise(Dir::Down, StateEvent::TakeState(take)),
             Command::Backlog(backlog) => self.backlog = backlog,
-            // The stack turns these into events and receipts itself.
+            // The stack itself converts these into events and receipts.
             Command::Connect { .. }
             | Command::Disconnect
             | Command::Consumed(_)
@@ -621,7 +636,8 @@ impl Protocol for Admission {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 if self.state == State::Joining {
                     self.state = State::Open;
-                    self.patience = [Pool::Multicast, Pool::Unicast].map(|p| patience(p, cx));
+                    self.send_timeouts =
+                        [Pool::Multicast, Pool::Unicast].map(|p| send_timeout(p, cx));
                 }
                 self.allowance.install(view);
                 self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
@@ -631,7 +647,9 @@ impl Protocol for Admission {
                 self.window_full = *full;
                 self.retry(cx);
             }
-            (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => self.primacy_changed(cx),
+            (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => {
+                self.primary_status_changed(cx)
+            }
             (Dir::Up, Event::Flow(FlowEvent::Writable)) if !self.waiting.is_empty() => {
                 self.retry(cx)
             }
@@ -652,23 +670,23 @@ impl Protocol for Admission {
         }
     }
 
-    fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        self.allowance.call_ended(OpId(key), how.is_ok());
-        if self.calls.remove(&OpId(key)) == Some(Pending::Timed) {
+    fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+        self.allowance.operation_ended(OpId(key), result.is_ok());
+        if self.operations.remove(&OpId(key)) == Some(Pending::Timed) {
             cx.disarm(TimerKey(key));
         }
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.refuse_to_departed(cx);
-        // No layer announces that the messages that a synchronous send waits for were numbered.
+        // No layer announces when the messages that a synchronous send waits for get their seqnos.
         let mut heads = self.waiting.values().filter_map(VecDeque::front);
         if heads.any(|w| covers_earlier(&w.msg)) {
             self.retry(cx);
         }
-        let pending = !self.calls.is_empty() || matches!(self.state, State::Lingering(_));
-        if pending != self.told_pending {
-            self.told_pending = pending;
+        let pending = !self.operations.is_empty() || matches!(self.state, State::Lingering(_));
+        if pending != self.reported_pending {
+            self.reported_pending = pending;
             cx.change(GroupChange::CallsPending(pending));
             cx.raise(Dir::Down, FlowEvent::CallsPending(pending));
         }
@@ -676,7 +694,7 @@ impl Protocol for Admission {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::WaitsAbove(dest, reply) => {
+            Query::HeldByAdmission(dest, reply) => {
                 let to = dest.map_or(To::All, To::One);
                 let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
                 (waits || self.state.is_closed() || self.window_full && to == To::All)
@@ -695,23 +713,23 @@ impl Protocol for Admission {
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("waiting_messages", self.count);
-        out("pending_calls", self.calls.len() as u64);
+        out("pending_calls", self.operations.len() as u64);
         out("calls_expired", self.expired);
     }
 }
 
-/// What is said of the view, where sends are stopped because it is not known to be the primary one.
-fn outside(cx: &Cx<'_>) -> Option<PrimaryStatus> {
+/// Returns the view's status if sends are suspended because it is not known to be primary.
+fn suspended(cx: &Cx<'_>) -> Option<PrimaryStatus> {
     cx.group().sends_suspended(cx.now)
 }
 
-/// For whom the agreement on the view waits.
-fn awaited(cx: &Cx<'_>) -> Vec<Uuid> {
+/// Returns the members for which the agreement on the primary view waits.
+fn primary_blockers(cx: &Cx<'_>) -> Vec<Uuid> {
     cx.ask_below(|reply| Query::PrimaryAwaits(reply)).unwrap_or_default()
 }
 
-/// How long a call may wait for credit of this pool, if it is to fail at all.
-fn patience(pool: Pool, cx: &Cx<'_>) -> Option<Duration> {
+/// Returns how long a send may wait for credit in this pool, if such sends are to fail.
+fn send_timeout(pool: Pool, cx: &Cx<'_>) -> Option<Duration> {
     cx.ask_below(|reply| Query::SendTimeout(pool, reply))
 }
 

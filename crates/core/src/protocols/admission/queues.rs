@@ -1,9 +1,10 @@
-//! The lines in which messages wait above the protocols. Each keeps its order and holds up no other,
-//! but for what goes to a subset: that travels as unicasts, so it keeps its place among the unicasts to
-//! each member that it names.
+//! The queues in which messages wait above the protocols.
+//!
+//! Each queue is FIFO and independent of the others, with an exception for messages to a subset.
+//! They are sent as unicasts, so they keep their order relative to the unicasts to each addressee.
 
 use crate::protocols::rsvp::MAX_OUTSTANDING;
-use crate::protocols::stable::who_holds_back;
+use crate::protocols::stable::stability_blockers;
 use crate::stack::query::SendCapacity;
 use crate::stack::queued::{Filter, Path, Paths};
 use crate::wire::{Address, Flags};
@@ -11,11 +12,11 @@ use crate::{Cx, Message, OpId, Query, SendToken, SyncLevel, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-/// What waits, by line.
-pub(super) type Lines = BTreeMap<LineKey, VecDeque<Waiting>>;
+/// The non-empty queues.
+pub(super) type Queues = BTreeMap<QueueKey, VecDeque<Waiting>>;
 
-/// Destination and "out of band".
-pub(super) type LineKey = (To, bool);
+/// The destination, and whether the messages are out of band.
+pub(super) type QueueKey = (To, bool);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum To {
@@ -28,8 +29,8 @@ pub(super) enum To {
 pub(super) struct Waiting {
     pub(super) msg: Message,
     pub(super) bytes: u64,
-    /// Since when it is the first of its line; before that it waits for its turn.
-    pub(super) first_since: Time,
+    /// When the message became the head of its queue. Only from then on does it count as blocked.
+    pub(super) head_since: Time,
     pub(super) reported: bool,
 }
 
@@ -39,13 +40,13 @@ impl Waiting {
     }
 }
 
-/// The members that `m` names, if it goes to a subset.
+/// Returns the addressees of `m` if it is sent to a subset, and an empty slice otherwise.
 pub(super) fn subset(m: &Message) -> &[Uuid] {
     m.sync.as_ref().and_then(|s| s.to.as_deref()).unwrap_or_default()
 }
 
-/// The line of `m`.
-pub(super) fn key_of(m: &Message) -> LineKey {
+/// Returns the key of the queue for `m`.
+pub(super) fn key_of(m: &Message) -> QueueKey {
     let to = match m.dest.as_ref().and_then(Address::uuid) {
         Some(member) => To::One(member),
         None if subset(m).is_empty() => To::All,
@@ -54,23 +55,23 @@ pub(super) fn key_of(m: &Message) -> LineKey {
     (to, m.has(Flags::OOB))
 }
 
-/// The member for whom something waits in another line that `m` must not overtake.
-pub(super) fn held_up_by(lines: &Lines, m: &Message) -> Option<Uuid> {
+/// Returns a member for which another queue holds a message that `m` must not overtake.
+pub(super) fn held_up_by(queues: &Queues, m: &Message) -> Option<Uuid> {
     let (to, oob) = key_of(m);
     let earlier =
-        |to| lines.get(&(to, oob)).into_iter().flatten().take_while(|w| w.msg.serial < m.serial);
+        |to| queues.get(&(to, oob)).into_iter().flatten().take_while(|w| w.msg.serial < m.serial);
     match to {
         To::All => None,
         To::One(d) => {
             let named = earlier(To::Subset).any(|w| subset(&w.msg).contains(&d));
             let first = earlier(To::Subset).next().filter(|_| named)?;
-            held_up_by(lines, &first.msg).or(Some(d))
+            held_up_by(queues, &first.msg).or(Some(d))
         }
         To::Subset => subset(m).iter().copied().find(|d| earlier(To::One(*d)).next().is_some()),
     }
 }
 
-/// Whether the acknowledgements of `m` stand for all earlier messages too.
+/// Returns whether the acknowledgements of `m` also cover all earlier messages.
 pub(super) fn covers_earlier(m: &Message) -> bool {
     match &m.sync {
         Some(sync) => sync.level != SyncLevel::OnReceive,
@@ -78,9 +79,9 @@ pub(super) fn covers_earlier(m: &Message) -> bool {
     }
 }
 
-/// Whether a message that `filter` selects waits in one of `lines`.
-pub(super) fn is_queued(lines: &Lines, filter: &Filter) -> bool {
-    lines.iter().any(|((to, _), queue)| {
+/// Returns whether one of `queues` holds a message that `filter` selects.
+pub(super) fn is_queued(queues: &Queues, filter: &Filter) -> bool {
+    queues.iter().any(|((to, _), queue)| {
         let messages = queue.iter().map(|w| &w.msg);
         match (*to, filter.dest) {
             (To::All, None) => filter.matches(messages),
@@ -93,8 +94,8 @@ pub(super) fn is_queued(lines: &Lines, filter: &Filter) -> bool {
     })
 }
 
-/// Whether `m` could overtake an earlier message that its acknowledgements have to cover.
-pub(super) fn would_overtake(lines: &Lines, m: &Message, cx: &Cx<'_>) -> bool {
+/// Returns whether `m` could overtake an earlier message that its acknowledgements have to cover.
+pub(super) fn would_overtake(queues: &Queues, m: &Message, cx: &Cx<'_>) -> bool {
     #[cfg(feature = "mutants")]
     if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
         return false;
@@ -102,7 +103,7 @@ pub(super) fn would_overtake(lines: &Lines, m: &Message, cx: &Cx<'_>) -> bool {
     let has_earlier = |dest: Option<Uuid>| {
         let paths = Paths::Except(Path::of(m, dest.is_none(), cx));
         let filter = Filter { dest, before: m.serial, paths, accepted_only: false };
-        is_queued(lines, &filter) || filter.matches_below(cx)
+        is_queued(queues, &filter) || filter.matches_below(cx)
     };
     covers_earlier(m)
         && match key_of(m).0 {
@@ -112,16 +113,21 @@ pub(super) fn would_overtake(lines: &Lines, m: &Message, cx: &Cx<'_>) -> bool {
         }
 }
 
-/// Another message became the first of its line, if any is left: its wait begins.
-pub(super) fn new_first(queue: &mut VecDeque<Waiting>, now: Time) {
+/// Starts the wait of the new head of `queue`, if there is one.
+pub(super) fn start_head_wait(queue: &mut VecDeque<Waiting>, now: Time) {
     if let Some(first) = queue.front_mut() {
-        first.first_since = now;
+        first.head_since = now;
     }
 }
 
-/// What flow control says about the line of `key`. Of a large message only the first fragment must
-/// fit for it to leave. With the own window full (`window_full`) no multicast enters.
-pub(super) fn room((to, oob): LineKey, bytes: u64, window_full: bool, cx: &Cx<'_>) -> SendCapacity {
+/// Returns the capacity of flow control for this queue. Of a large message, only the first fragment
+/// needs credit. If `window_full`, no multicast is accepted.
+pub(super) fn capacity(
+    (to, oob): QueueKey,
+    bytes: u64,
+    window_full: bool,
+    cx: &Cx<'_>,
+) -> SendCapacity {
     let first = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
         Some(size) => bytes.min(size),
         _ => bytes,
@@ -129,20 +135,20 @@ pub(super) fn room((to, oob): LineKey, bytes: u64, window_full: bool, cx: &Cx<'_
     let ask = |dest| {
         cx.ask_below(|reply| Query::SendCapacity { dest, oob, bytes: first as usize, reply })
     };
-    let answer = match to {
+    let replied = match to {
         To::All => ask(None),
         To::One(member) => ask(Some(member)),
-        // Its copies wait below, each for its own credit, so that a slow member holds up no other.
-        // It only waits here while RSVP takes nothing more.
+        // Each copy waits below for its own credit, so that a slow member blocks no other. The
+        // message waits here only while RSVP has no free id.
         To::Subset => match cx.ask_below(|reply| Query::Syncs(reply)) {
             Some(open) if open >= MAX_OUTSTANDING as u64 => ask(None),
             _ => None,
         },
     };
-    let mut room = match answer {
-        Some(room) => room,
+    let mut capacity = match replied {
+        Some(capacity) => capacity,
         _ => SendCapacity {
-            line_open: true,
+            queue_open: true,
             immediate: true,
             credit: u64::MAX,
             free_bytes: u64::MAX,
@@ -151,10 +157,10 @@ pub(super) fn room((to, oob): LineKey, bytes: u64, window_full: bool, cx: &Cx<'_
         },
     };
     if window_full && to == To::All {
-        let more = who_holds_back(cx).into_iter().filter(|m| !room.limited_by.contains(m));
+        let more = stability_blockers(cx).into_iter().filter(|m| !capacity.limited_by.contains(m));
         let more: Vec<Uuid> = more.collect();
-        room.limited_by.extend(more);
-        (room.line_open, room.immediate) = (false, false);
+        capacity.limited_by.extend(more);
+        (capacity.queue_open, capacity.immediate) = (false, false);
     }
-    room
+    capacity
 }

@@ -1,4 +1,4 @@
-//! What is refused before anything happens, and in which order the rest goes.
+//! Tests of early refusals and of the order of queued messages.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
@@ -29,7 +29,7 @@ fn nothing_is_sent_before_the_first_view_or_after_leaving() {
     let mut s = Solo::topped(1, tagged(1), layers);
     let refused = |s: &mut Solo| {
         s.send(small(), Some(OpId(1)));
-        s.told().into_iter().any(|ev| {
+        s.app_events().into_iter().any(|ev| {
             let closed = crate::OpResult::Refused(SendRefusal::Closed);
             matches!(ev, AppEvent::Resolved { result, .. } if result == closed)
         })
@@ -43,16 +43,16 @@ fn nothing_is_sent_before_the_first_view_or_after_leaving() {
 }
 
 #[test]
-fn a_stranger_is_refused_by_name() {
+fn send_to_non_member_is_refused() {
     let mut c = cluster(1000);
-    let stranger = tagged(77);
-    let op = c.send(0, wire::Message::unicast(stranger, Body::Empty));
+    let non_member = tagged(77);
+    let op = c.send(0, wire::Message::unicast(non_member, Body::Empty));
     c.step();
-    assert_eq!(c.refusal(0, op), Some(&SendRefusal::NotMember(stranger)));
+    assert_eq!(c.refusal(0, op), Some(&SendRefusal::NotMember(non_member)));
 }
 
 #[test]
-fn acknowledgements_need_a_layer_that_collects_them() {
+fn synchronous_send_requires_rsvp() {
     use crate::testing::solo::Solo;
     let layers = [Box::new(Admission::new(AdmissionConfig::default())) as Box<dyn Protocol>].into();
     let mut s = Solo::topped(1, tagged(1), layers);
@@ -66,15 +66,17 @@ fn acknowledgements_need_a_layer_that_collects_them() {
         sync: Some(sync),
     };
     s.stack.submit(s.now, Command::Send(send));
-    let told = s.told();
+    let events = s.app_events();
     let no_rsvp = crate::OpResult::Refused(SendRefusal::NoRsvp);
     assert!(
-        told.iter().any(|ev| matches!(ev, AppEvent::Resolved { result, .. } if *result == no_rsvp))
+        events
+            .iter()
+            .any(|ev| matches!(ev, AppEvent::Resolved { result, .. } if *result == no_rsvp))
     );
 }
 
 #[test]
-fn a_call_that_waits_above_the_lines_can_be_cancelled_or_expire() {
+fn queued_send_can_be_cancelled_or_expire() {
     let mut c = cluster(1000);
     c.consuming[1] = false;
     for fill in 0..3 {
@@ -93,7 +95,7 @@ fn a_call_that_waits_above_the_lines_can_be_cancelled_or_expire() {
 }
 
 #[test]
-fn a_full_line_does_not_stop_other_destinations() {
+fn full_queue_does_not_block_other_destinations() {
     let mut c = cluster(1000);
     c.consuming[1] = false;
     for fill in 0..10 {
@@ -107,7 +109,7 @@ fn a_full_line_does_not_stop_other_destinations() {
 }
 
 #[test]
-fn calls_are_pending_while_one_is_unanswered() {
+fn calls_pending_tracks_incomplete_operations() {
     let mut c = cluster(1000);
     c.consuming[1] = false;
     c.unicast(0, 1, 1000, 1);
@@ -122,7 +124,7 @@ fn calls_are_pending_while_one_is_unanswered() {
 }
 
 #[test]
-fn leaving_refuses_what_waits() {
+fn leaving_refuses_queued_sends() {
     let mut c = cluster(1000);
     c.consuming[1] = false;
     let ops: Vec<OpId> = (0..6).map(|fill| c.unicast(0, 1, 1000, fill)).collect();
@@ -134,14 +136,14 @@ fn leaving_refuses_what_waits() {
 }
 
 #[test]
-fn what_waits_goes_on_when_a_line_is_never_filled_again() {
+fn backlog_drains_without_a_writable_event() {
     let mfc = MfcConfig {
         max_credits: ByteSize(20_000),
         max_blocked: ByteSize(10_000),
         ..MfcConfig::default()
     };
     let mut c = Cluster::new(3, &mfc, &UfcConfig::default(), 60_000);
-    let calls: Vec<OpId> = (0..200).map(|_| c.cast(0, 1000, 1)).collect();
+    let ops: Vec<OpId> = (0..200).map(|_| c.cast(0, 1000, 1)).collect();
     c.run(Duration::from_secs(1));
-    assert!(calls.iter().all(|op| c.sent(0, *op)));
+    assert!(ops.iter().all(|op| c.sent(0, *op)));
 }

@@ -1,12 +1,12 @@
-//! Members whose address is wanted: each is asked for at most once per two seconds and a limited
-//! number of times, all that are due in one request.
+//! Schedules requests for unknown physical addresses. Each address is requested at most once every
+//! two seconds and a limited number of times. All that are due share one request.
 
 use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Who is looked for.
+/// The members whose physical address is being looked up.
 #[derive(Debug, Default)]
 pub(super) struct AddressLookup {
     wanted: BTreeMap<Uuid, Wanted>,
@@ -19,46 +19,46 @@ struct Wanted {
 }
 
 impl AddressLookup {
-    /// A member is asked for at most once in this time.
-    pub(super) const EVERY: Duration = Duration::from_secs(2);
-    /// Then it is given up, until somebody wants it again.
+    /// Minimum interval between requests for one member.
+    pub(super) const INTERVAL: Duration = Duration::from_secs(2);
+    /// Number of requests after which a lookup is abandoned, until the address is needed again.
     pub(super) const TRIES: u32 = 5;
-    /// At most so many members are looked for.
+    /// Maximum number of concurrent lookups.
     pub(super) const MAX: usize = 1024;
 
-    /// `m` is wanted, to be asked for at `due` unless it is looked for already.
+    /// Starts a lookup for `m`, with the first request at `due` unless one is already scheduled.
     pub(super) fn want(&mut self, m: Uuid, due: Time) {
         if let Some(w) = self.wanted.get_mut(&m) {
-            // Wanted anew: the tries start again, the pace stays.
+            // Restart the attempts but keep the schedule.
             w.asked = w.asked.min(1);
         } else if self.wanted.len() < Self::MAX {
             self.wanted.insert(m, Wanted { due, asked: 0 });
         }
     }
 
-    /// `m` was found.
+    /// Ends the lookup for `m`.
     pub(super) fn found(&mut self, m: Uuid) {
         self.wanted.remove(&m);
     }
 
-    /// Whom to ask for now, at most `limit`; they are due again later.
+    /// Returns up to `limit` members whose request is due, and schedules their next request.
     pub(super) fn take_due(&mut self, now: Time, limit: usize) -> Vec<Uuid> {
         self.wanted.retain(|_, w| w.due > now || w.asked < Self::TRIES);
         let due = self.wanted.iter_mut().filter(|(_, w)| w.due <= now).take(limit);
         due.map(|(m, w)| {
-            w.due = now + Self::EVERY;
+            w.due = now + Self::INTERVAL;
             w.asked += 1;
             *m
         })
         .collect()
     }
 
-    /// When [`AddressLookup::take_due`] has something to do.
+    /// Returns when [`AddressLookup::take_due`] is next due.
     pub(super) fn next(&self) -> Option<Time> {
         self.wanted.values().map(|w| w.due).min()
     }
 
-    /// Nobody is looked for any more.
+    /// Cancels all lookups.
     pub(super) fn clear(&mut self) {
         self.wanted.clear();
     }
@@ -70,7 +70,7 @@ mod tests {
     use crate::testing::solo::id;
 
     #[test]
-    fn a_member_is_asked_for_five_times_at_most_two_seconds_apart() {
+    fn address_is_requested_five_times() {
         let mut h = AddressLookup::default();
         h.want(id(1), Time::ZERO);
         let mut asked = 0;
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn wanting_again_does_not_quicken_the_pace() {
+    fn repeated_lookup_keeps_request_interval() {
         let mut h = AddressLookup::default();
         h.want(id(1), Time::ZERO);
         assert_eq!(h.take_due(Time::ZERO, 10), [id(1)]);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_fit_in_one_request_wait_for_the_next() {
+    fn excess_lookups_move_to_next_request() {
         let mut h = AddressLookup::default();
         (0..3).for_each(|n| h.want(id(n), Time::ZERO));
         assert_eq!(h.take_due(Time::ZERO, 2).len(), 2);

@@ -1,4 +1,4 @@
-//! What can be configured of discovery, by JGroups' names.
+//! Configuration of the discovery protocols, with JGroups' attribute names.
 
 use super::lookups::StaticHosts;
 use crate::stack::provider::DiscoveryProvider;
@@ -12,21 +12,21 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
 
-/// How members are looked for.
+/// A discovery protocol and its configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DiscoveryKind {
-    /// By a multicast.
+    /// Multicast over the transport (`PING`).
     Ping(PingConfig),
-    /// By a multicast on a group of its own, beside a transport over streams.
+    /// Multicast on a separate multicast group, alongside a stream transport (`MPING`).
     Mping(MpingConfig),
-    /// By asking addresses from a list.
+    /// Unicasts to a list of addresses (`TCPPING`).
     TcpPing(TcpPingConfig),
-    /// By a multicast on the hub.
+    /// Multicast on the in-process hub (`SHARED_LOOPBACK_PING`).
     InProcess(LocalPingConfig),
 }
 
 impl DiscoveryKind {
-    /// The protocol's name.
+    /// Returns the JGroups name of the protocol.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -37,7 +37,7 @@ impl DiscoveryKind {
         }
     }
 
-    /// The id of its header.
+    /// Returns the protocol id of its header.
     #[must_use]
     pub fn id(&self) -> ProtId {
         match self {
@@ -48,9 +48,9 @@ impl DiscoveryKind {
         }
     }
 
-    /// Where members are looked for, in words.
-    pub(super) fn place(&self) -> String {
-        const MOST: usize = 6;
+    /// Describes where members are searched for, for use in diagnostics.
+    pub(super) fn describe_method(&self) -> String {
+        const MAX_SHOWN: usize = 6;
         match self {
             DiscoveryKind::Ping(_) | DiscoveryKind::Mping(_) => String::from("by multicast"),
             DiscoveryKind::InProcess(_) => String::from("in this process"),
@@ -58,20 +58,20 @@ impl DiscoveryKind {
                 String::from("nowhere (TCPPING.initial_hosts is empty)")
             }
             DiscoveryKind::TcpPing(c) => {
-                let hosts = c.initial_hosts.iter().take(MOST).map(|host| match c.port_range {
+                let hosts = c.initial_hosts.iter().take(MAX_SHOWN).map(|host| match c.port_range {
                     0 => format!("{host}"),
                     more => format!("{host}-{}", host.port().saturating_add(more)),
                 });
                 let mut list: Vec<String> = hosts.collect();
-                if c.initial_hosts.len() > MOST {
-                    list.push(format!("{} more", c.initial_hosts.len() - MOST));
+                if c.initial_hosts.len() > MAX_SHOWN {
+                    list.push(format!("{} more", c.initial_hosts.len() - MAX_SHOWN));
                 }
                 format!("at {}", list.join(", "))
             }
         }
     }
 
-    /// What all kinds have.
+    /// Returns the settings common to all discovery protocols.
     pub(super) fn common(&self) -> Common {
         match self {
             DiscoveryKind::Ping(c) => Common {
@@ -106,7 +106,7 @@ impl DiscoveryKind {
     }
 }
 
-/// What all kinds of discovery have.
+/// The settings common to all discovery protocols.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Common {
     pub(super) join_wait: Duration,
@@ -117,8 +117,8 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// How many members one message names: at least one, or those that are looked for would be due
-    /// for ever, and no more than receivers read.
+    /// Returns the maximum number of members listed in one message. It is at least one, or address
+    /// lookups would stay due forever, and no more than receivers accept.
     pub(super) fn max_listed(&self) -> usize {
         (self.max_members as usize).clamp(1, PingData::MAX_LISTED)
     }
@@ -151,50 +151,55 @@ impl From<LocalPingConfig> for DiscoveryKind {
 attributes! {
     /// Discovery by multicast (JGroups `PING`).
     pub struct PingConfig for "PING" {
-        /// How long a joiner collects answers, unless a coordinator answers earlier. JGroups takes
-        /// `GMS.join_timeout`; presets set both alike. Milliseconds, default 1 s.
+        /// How long a joining member collects responses, unless a coordinator responds earlier.
+        /// JGroups uses `GMS.join_timeout` for this; the presets set both to the same value. In
+        /// milliseconds, default 1 s.
         join_wait: Duration = Duration::from_secs(1),
-        /// The first answer of a coordinator ends the wait. Default true.
+        /// Whether the first response from a coordinator ends the wait. Default true.
         break_on_coord_rsp: bool = true,
-        /// Answer with everybody whose address is known instead of with oneself. Default false.
+        /// Whether responses list all members with a known address instead of only the responder.
+        /// Default false.
         return_entire_cache: bool = false,
-        /// Only the first so many members of a view answer joiners; 0: all. Default 0.
+        /// If not 0, only the first N members of the view respond to joining members. Default 0.
         max_rank_to_reply: u32 = 0,
-        /// At most this many members are named in one request or answer. Default 500.
+        /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,
     }
 }
 
 attributes! {
-    /// Discovery by multicast beside a transport over streams (JGroups `MPING`): requests go to a
-    /// group of their own, answers come by the transport.
+    /// Discovery by multicast alongside a stream transport (JGroups `MPING`). Requests go to a
+    /// separate multicast group, and responses arrive through the transport.
     pub struct MpingConfig for "MPING" {
-        /// The multicast address of discovery. Default 232.5.6.7, or ff0e::5:6:7 where the member
+        /// The multicast address for discovery. Default 232.5.6.7, or ff0e::5:6:7 if the member
         /// binds to an IPv6 address.
         mcast_addr: Option<IpAddr> = None,
-        /// The port of discovery. Default 7555.
+        /// The multicast port for discovery. Default 7555.
         mcast_port: u16 = 7555,
-        /// The local address whose interface sends and receives the requests. Default: the
-        /// transport's.
+        /// The local address of the interface that sends and receives requests. Defaults to the
+        /// transport's bind address.
         bind_addr: Option<BindAddr> = None,
-        /// How many routers a request may pass. Default 8.
+        /// The IP time to live of requests, in hops. Default 8.
         ip_ttl: u32 = 8,
-        /// How long a joiner collects answers, unless a coordinator answers earlier. JGroups takes
-        /// `GMS.join_timeout`; set both alike. Milliseconds, default 2 s.
+        /// How long a joining member collects responses, unless a coordinator responds earlier.
+        /// JGroups uses `GMS.join_timeout` for this; set both to the same value. In milliseconds,
+        /// default 2 s.
         join_wait: Duration = Duration::from_secs(2),
-        /// The first answer of a coordinator ends the wait. Default true.
+        /// Whether the first response from a coordinator ends the wait. Default true.
         break_on_coord_rsp: bool = true,
-        /// Answer with everybody whose address is known instead of with oneself. Default false.
+        /// Whether responses list all members with a known address instead of only the responder.
+        /// Default false.
         return_entire_cache: bool = false,
-        /// Only the first so many members of a view answer joiners; 0: all. Default 0.
+        /// If not 0, only the first N members of the view respond to joining members. Default 0.
         max_rank_to_reply: u32 = 0,
-        /// At most this many members are named in one request or answer. Default 500.
+        /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,
     }
 }
 
 impl MpingConfig {
-    /// The group of requests, for a member that binds to an address of this version.
+    /// Returns the multicast group for requests. The IP version of `bind` selects the default
+    /// address.
     #[must_use]
     pub fn group(&self, bind: IpAddr) -> SocketAddr {
         let default = match bind {
@@ -206,30 +211,32 @@ impl MpingConfig {
 }
 
 attributes! {
-    /// Discovery by a list of addresses (JGroups `TCPPING`).
+    /// Discovery through a static list of hosts (JGroups `TCPPING`).
     pub struct TcpPingConfig for "TCPPING" {
-        /// Where members may be, by address or by host name; each stands for its port and the `port_range` ports above. Default
-        /// none: only members that ask us are found.
+        /// The addresses or host names to probe for members. Each entry covers its port and the
+        /// next `port_range` ports. Default empty: only members that contact this one are found.
         initial_hosts: Vec<Endpoint> = Vec::new(),
-        /// How many ports above each of `initial_hosts` are asked too. Default 2, as in JGroups'
-        /// tcp.xml.
+        /// Number of additional ports probed above each entry of `initial_hosts`. Default 2, as in
+        /// JGroups' tcp.xml.
         port_range: u16 = 2,
-        /// How long a joiner collects answers, unless a coordinator answers earlier, or every
-        /// address that was asked refuses the connection. JGroups takes `GMS.join_timeout`;
-        /// presets set both alike. Milliseconds, default 2 s.
+        /// How long a joining member collects responses, unless a coordinator responds earlier or
+        /// every probed address refuses the connection. JGroups uses `GMS.join_timeout` for this;
+        /// the presets set both to the same value. In milliseconds, default 2 s.
         join_wait: Duration = Duration::from_secs(2),
-        /// The first answer of a coordinator ends the wait. Default true.
+        /// Whether the first response from a coordinator ends the wait. Default true.
         break_on_coord_rsp: bool = true,
-        /// Answer with everybody whose address is known instead of with oneself. Default false.
+        /// Whether responses list all members with a known address instead of only the responder.
+        /// Default false.
         return_entire_cache: bool = false,
-        /// Only the first so many members of a view answer joiners; 0: all. Default 0.
+        /// If not 0, only the first N members of the view respond to joining members. Default 0.
         max_rank_to_reply: u32 = 0,
-        /// At most this many members are named in one request or answer. Default 500.
+        /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,
-        /// How many addresses of members outside `initial_hosts` are remembered and asked too.
-        /// Default 2000; the oldest is forgotten first.
+        /// Maximum number of member addresses outside `initial_hosts` that are cached and also
+        /// probed. The oldest is evicted first. Default 2000.
         max_dynamic_hosts: u32 = 2000,
-        /// The coordinator tells members of a new view where the others are. Default true.
+        /// Whether the coordinator sends the members of a new view each other's addresses. Default
+        /// true.
         send_cache_on_join: bool = true,
     }
 }
@@ -244,10 +251,10 @@ impl TcpPingConfig {
 }
 
 attributes! {
-    /// Discovery inside one process (JGroups `SHARED_LOOPBACK_PING`), by asking on the hub.
+    /// Discovery within one process, by multicast on the hub (JGroups `SHARED_LOOPBACK_PING`).
     pub struct LocalPingConfig for "SHARED_LOOPBACK_PING" {
-        /// How long a joiner collects answers, unless a coordinator answers earlier. Milliseconds,
-        /// default 1 s.
+        /// How long a joining member collects responses, unless a coordinator responds earlier. In
+        /// milliseconds, default 1 s.
         join_wait: Duration = Duration::from_secs(1),
     }
 }

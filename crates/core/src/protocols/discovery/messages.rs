@@ -1,7 +1,7 @@
-//! The messages of discovery (WIRE §10): requests, answers, and what a coordinator tells of its
-//! members.
+//! Builds discovery requests, responses and the coordinator's address updates (JGroups
+//! `PingHeader`, `PingData`).
 
-use super::{Asked, Discovery, DiscoveryKind, Role};
+use super::{Discovery, DiscoveryKind, Recipients, Role};
 use crate::stack::net::{NetOp, without_scope};
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// The descriptions in a discovery message.
+/// Decodes the member descriptions in a discovery message.
 pub(super) fn payload(m: &Message) -> Decoded<Vec<PingData>> {
     match m.body.as_bytes() {
         Some(bytes) => PingData::decode_list(&mut Reader::new(bytes.clone())),
@@ -20,27 +20,27 @@ pub(super) fn payload(m: &Message) -> Decoded<Vec<PingData>> {
 }
 
 impl Discovery {
-    /// Asks who is there, by multicast or by asking every address where a member may be.
+    /// Sends a discovery request, by multicast or to every candidate address.
     pub(super) fn request(
         &mut self,
         wanted: Option<&[Uuid]>,
         initial: bool,
         cx: &mut Cx<'_>,
-    ) -> Asked {
+    ) -> Recipients {
         self.request_from(None, wanted, initial, cx)
     }
 
-    /// Like [`Discovery::request`], but asks only `hosts` if they are given.
+    /// Like [`Discovery::request`], but sends only to `hosts` if they are given.
     pub(super) fn request_from(
         &mut self,
         hosts: Option<BTreeSet<SocketAddr>>,
         wanted: Option<&[Uuid]>,
         initial: bool,
         cx: &mut Cx<'_>,
-    ) -> Asked {
+    ) -> Recipients {
         let group = cx.group();
         let data = PingData {
-            // JGroups describes the requester as a client, whatever it is.
+            // JGroups always describes the requester as a client, regardless of its role.
             server: false,
             coordinator: false,
             wanted: wanted.map(|w| w.iter().map(|m| (*m).into()).collect()),
@@ -56,14 +56,14 @@ impl Discovery {
             DiscoveryKind::Ping(_) | DiscoveryKind::InProcess(_) => {
                 self.counters.requests += 1;
                 self.send(None, header, list, cx);
-                Asked::Everybody
+                Recipients::All
             }
             DiscoveryKind::Mping(_) => {
                 self.counters.requests += 1;
                 let mut request = self.message(None, header, list);
                 request.src = Some(cx.local().into());
                 cx.net(NetOp::Discovery(request));
-                Asked::Everybody
+                Recipients::All
             }
             DiscoveryKind::TcpPing(_) => {
                 let hosts = hosts.unwrap_or_else(|| self.hosts(cx));
@@ -71,13 +71,13 @@ impl Discovery {
                     self.counters.requests += 1;
                     self.send(Some((*at).into()), header.clone(), list, cx);
                 }
-                Asked::Hosts(hosts.into_iter().map(without_scope).collect())
+                Recipients::Hosts(hosts.into_iter().map(without_scope).collect())
             }
         }
     }
 
-    /// Where members may be: the configured addresses with the ports above them, the same ports on
-    /// our own host, and wherever a member was heard of. Without our own address.
+    /// Returns the candidate addresses: the configured hosts with their port ranges, the same ports
+    /// on the local host, and all known member addresses. Excludes this member's own address.
     pub(super) fn hosts(&self, cx: &Cx<'_>) -> BTreeSet<SocketAddr> {
         let DiscoveryKind::TcpPing(c) = &self.kind else { return BTreeSet::new() };
         let own = cx.group().physical;
@@ -98,16 +98,16 @@ impl Discovery {
         hosts
     }
 
-    /// Answers a request: with this member, with everybody it knows if so configured, and with the
-    /// members that were asked for by name if this member speaks for them.
-    pub(super) fn answer(&mut self, to: Uuid, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
+    /// Responds to a request. The response describes this member, all known members if so
+    /// configured, and the wanted members if this member responds on their behalf.
+    pub(super) fn respond_to(&mut self, to: Uuid, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let mut about = Vec::new();
+        let mut descriptions = Vec::new();
         if wanted.is_none_or(|w| w.contains(&local)) {
-            about.push(self.describe(local, cx));
+            descriptions.push(self.describe(local, cx));
         }
         let all = self.common.return_entire_cache;
-        let named = wanted.is_some() && self.speaks_for_others(cx);
+        let named = wanted.is_some() && self.responds_for_others(cx);
         if all || named {
             let others: Vec<Uuid> = cx
                 .group()
@@ -118,14 +118,15 @@ impl Discovery {
                 .filter(|m| wanted.is_none_or(|w| w.contains(m)))
                 .filter(|m| all || cx.is_member(*m))
                 .collect();
-            about.extend(others.into_iter().map(|m| self.describe(m, cx)));
+            descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
         }
-        self.respond(to, &about, cx);
+        self.respond(to, &descriptions, cx);
     }
 
-    /// The coordinator of a new view tells new members where the others are, and the others where
-    /// the new ones are (JGroups `Discovery.disseminateDiscoveryResponse` at `send_cache_on_join`).
-    /// One message lists many members: receivers read lists.
+    /// Sends new members the addresses of all others, and existing members the addresses of the new
+    /// ones (JGroups `Discovery.disseminateDiscoveryResponse` with `send_cache_on_join`). Called on
+    /// the coordinator of a new view. Receivers accept lists, so one message describes many
+    /// members.
     pub(super) fn disseminate(&mut self, old: &[Uuid], cx: &mut Cx<'_>) {
         let local = cx.local();
         let known = |m: &&Uuid| cx.group().addresses.physical(**m).is_some();
@@ -141,35 +142,46 @@ impl Discovery {
         for to in members.into_iter().filter(|m| *m != local) {
             let list = if old.contains(&to) { &new } else { &all };
             let to_address = Some(Address::from(to));
-            let about: Vec<PingData> =
+            let descriptions: Vec<PingData> =
                 list.iter().filter(|d| d.sender != to_address).cloned().collect();
-            self.respond(to, &about, cx);
+            self.respond(to, &descriptions, cx);
         }
     }
 
-    fn respond(&mut self, to: Uuid, about: &[PingData], cx: &mut Cx<'_>) {
+    fn respond(&mut self, to: Uuid, descriptions: &[PingData], cx: &mut Cx<'_>) {
         let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
-        for part in about.chunks(self.common.max_listed()) {
-            self.send(Some(to.into()), header.clone(), part, cx);
+        for chunk in descriptions.chunks(self.common.max_listed()) {
+            self.send(Some(to.into()), header.clone(), chunk, cx);
         }
     }
 
-    fn message(&self, dest: Option<Address>, header: PingHeader, of: &[PingData]) -> wire::Message {
+    fn message(
+        &self,
+        dest: Option<Address>,
+        header: PingHeader,
+        descriptions: &[PingData],
+    ) -> wire::Message {
         let mut bytes = Vec::new();
-        PingData::encode_list(of, &mut bytes);
+        PingData::encode_list(descriptions, &mut bytes);
         wire::Message { dest, body: Body::bytes(bytes), ..wire::Message::default() }
             .with_flags(Flags::OOB | Flags::DONT_BUNDLE)
             .with_header(self.id, Header::Ping(header))
     }
 
-    fn send(&self, dest: Option<Address>, header: PingHeader, of: &[PingData], cx: &mut Cx<'_>) {
-        let mut message = Message::from(self.message(dest, header, of));
+    fn send(
+        &self,
+        dest: Option<Address>,
+        header: PingHeader,
+        descriptions: &[PingData],
+        cx: &mut Cx<'_>,
+    ) {
+        let mut message = Message::from(self.message(dest, header, descriptions));
         message.hints = wire::Hints::DONT_LOOPBACK;
         cx.send_down(message);
     }
 
-    /// What is known of `m`. The server flag is that of this member, the coordinator flag that of
-    /// `m`, both as of now.
+    /// Describes `m`. The server flag reflects the current role of this member, and the coordinator
+    /// flag that of `m`.
     fn describe(&self, m: Uuid, cx: &Cx<'_>) -> PingData {
         let group = cx.group();
         let server = self.role == Role::Server && group.is_member(group.local);

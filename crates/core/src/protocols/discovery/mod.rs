@@ -1,9 +1,9 @@
-//! Finding members, and their physical addresses (JGroups `PING`, `MPING`, `TCPPING`,
+//! Discovers members and their physical addresses (JGroups `PING`, `MPING`, `TCPPING`,
 //! `SHARED_LOOPBACK_PING`).
 //!
-//! Requests and answers are unreliable single messages. Discovery reports what it hears and judges
-//! nothing: that a record may be stale, and whom to ask to join, is the business of GMS. Answers
-//! state the role of this member in the installed view, never a remembered one.
+//! Requests and responses are single unreliable messages. Discovery only reports the records that
+//! it receives. GMS decides whether a record is stale and which coordinator to join. Responses
+//! state this member's role in the installed view, never a cached role.
 
 mod address_lookup;
 mod config;
@@ -27,32 +27,33 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use lookups::Lookups;
 
-/// The wait of a joiner is over.
-const JOIN_OVER: TimerKey = TimerKey(1);
-/// Nobody has answered yet: the request may be lost.
-const JOIN_AGAIN: TimerKey = TimerKey(2);
-/// Members are to be asked for.
-const HUNT: TimerKey = TimerKey(3);
-/// Other joiners are to be answered.
-const ANSWER: TimerKey = TimerKey(4);
+/// Ends a joiner's wait for responses.
+const JOIN_TIMEOUT: TimerKey = TimerKey(1);
+/// Repeats a joiner's request, which may have been lost, while there is no response.
+const JOIN_RETRY: TimerKey = TimerKey(2);
+/// Requests unknown physical addresses.
+const ADDRESS_LOOKUP: TimerKey = TimerKey(3);
+/// Sends the delayed responses to other joiners.
+const RESPOND: TimerKey = TimerKey(4);
 
-/// A joiner answers another one so much later: a coordinator on a local network has answered both
-/// by then, and of many that join together none needs the others.
-const AFTER_COORDINATOR: Duration = Duration::from_millis(50);
+/// How long a joiner delays its response to another joiner. On a local network, a coordinator has
+/// responded to both by then, so concurrent joiners need not respond to each other.
+const JOINER_RESPONSE_DELAY: Duration = Duration::from_millis(50);
 
-/// How often a joiner asks while nobody answers, evenly over its wait. A datagram is no longer
-/// something to rely on when every fifth is lost: of eight requests and their answers one gets
-/// through in practically all cases, and nobody founds a second group beside one that is there.
-const ASKS: u32 = 8;
+/// Number of requests that a joiner spreads evenly over its wait while there is no response. Even
+/// at 20% packet loss, one of eight round trips almost always succeeds, so the joiner does not form
+/// a second group beside an existing one.
+const JOIN_REQUESTS: u32 = 8;
 
-/// A joiner remembers at most so many answers.
+/// Maximum number of responses that a joiner records.
 const MAX_FOUND: usize = 4096;
 
-/// Longer names are a mistake or an attack; nobody remembers them.
+/// Maximum length of a logical name, in bytes. Longer names indicate an error or an attack and are
+/// not stored.
 const MAX_NAME: usize = 1024;
 
-/// The cache that a coordinator sends at a view makes this look-up needless in a TCP stack, unless
-/// it is lost.
+/// Delay before an unknown address is requested in a TCP stack. The cache that the coordinator
+/// sends with a view makes the request unnecessary, unless it is lost.
 const UNKNOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The discovery protocol.
@@ -66,47 +67,48 @@ pub struct Discovery {
     common: Common,
     role: Role,
     search: Option<Search>,
-    /// The last search found a coordinator, who answers other joiners as well.
-    led: bool,
-    /// Joiners that asked this one, and whom they want.
-    askers: BTreeMap<Uuid, Option<Vec<Uuid>>>,
-    /// Until when answers are reported for a purpose other than joining.
-    curious: BTreeMap<Purpose, Time>,
-    hunt: AddressLookup,
-    /// Addresses outside the configured list that members were at, oldest first.
+    /// Whether the last search found a coordinator, which also responds to other joiners.
+    found_coordinator: bool,
+    /// Joiners that await a delayed response, each with the members that it asked for.
+    requesters: BTreeMap<Uuid, Option<Vec<Uuid>>>,
+    /// For each purpose other than joining, the time until which responses are reported.
+    report_until: BTreeMap<Purpose, Time>,
+    address_lookup: AddressLookup,
+    /// Member addresses outside the configured list, oldest first.
     dynamic_hosts: VecDeque<SocketAddr>,
     /// Members of the last view.
     members: Vec<Uuid>,
     counters: Counters,
 }
 
-/// How far this member is.
+/// The membership state of this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     /// Not joined yet.
     Client,
     /// Joined.
     Server,
-    /// Leaving or gone: discovery traffic is ignored, so that nobody joins by way of us.
+    /// Leaving or left. Discovery traffic is ignored, so that no member tries to join through this
+    /// one.
     Leaving,
 }
 
-/// The wait of a joiner.
+/// A joiner's discovery round.
 #[derive(Debug)]
 struct Search {
     wanted: Option<Vec<Uuid>>,
-    asked: Asked,
+    asked: Recipients,
     found: BTreeMap<Uuid, Found>,
-    /// Somebody answered; requests of others do not count.
-    answered: bool,
+    /// Whether a response has arrived. Requests from other members do not count.
+    responded: bool,
 }
 
-/// Who may answer.
+/// The recipients of a request.
 #[derive(Debug)]
-enum Asked {
-    /// Whoever hears a multicast.
-    Everybody,
-    /// Who listens at these addresses, except those that refused.
+enum Recipients {
+    /// All receivers of a multicast.
+    All,
+    /// The addresses that were sent the request, except those that refused the connection.
     Hosts(BTreeSet<SocketAddr>),
 }
 
@@ -117,7 +119,7 @@ struct Counters {
 }
 
 impl Discovery {
-    /// Discovery of the kind that `config` is for.
+    /// Creates the discovery protocol that `config` selects.
     #[must_use]
     pub fn new(config: impl Into<DiscoveryKind>) -> Self {
         let kind = config.into();
@@ -130,10 +132,10 @@ impl Discovery {
             kind,
             role: Role::Client,
             search: None,
-            led: false,
-            askers: BTreeMap::new(),
-            curious: BTreeMap::new(),
-            hunt: AddressLookup::default(),
+            found_coordinator: false,
+            requesters: BTreeMap::new(),
+            report_until: BTreeMap::new(),
+            address_lookup: AddressLookup::default(),
             dynamic_hosts: VecDeque::new(),
             members: Vec::new(),
             counters: Counters::default(),
@@ -153,7 +155,8 @@ impl Discovery {
         self.lookups.as_ref().is_some_and(Lookups::is_running)
     }
 
-    /// Asks the addresses that a lookup has added, if a discovery is still waiting for responses.
+    /// Sends requests to the addresses that a lookup has added, if a discovery is still waiting for
+    /// responses.
     fn looked_up(&mut self, found: Option<Vec<SocketAddr>>, cx: &mut Cx<'_>) {
         let known = self.hosts(cx);
         let Some(lookups) = &mut self.lookups else { return };
@@ -163,59 +166,62 @@ impl Discovery {
             return;
         }
         if let Some(search) = &mut self.search {
-            let Asked::Hosts(asked) = &mut search.asked else { return };
+            let Recipients::Hosts(asked) = &mut search.asked else { return };
             asked.extend(added.iter().copied().map(without_scope));
             if asked.is_empty() && search.found.is_empty() {
                 return self.end_search(cx);
             }
             let wanted = search.wanted.clone();
             self.request_from(Some(added), wanted.as_deref(), true, cx);
-        } else if self.curious.values().any(|until| *until > cx.now) {
+        } else if self.report_until.values().any(|until| *until > cx.now) {
             self.request_from(Some(added), None, false, cx);
         }
     }
 
     fn find(&mut self, purpose: Purpose, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         let initial = purpose == Purpose::Join;
-        let over = cx.now + self.common.join_wait;
+        let deadline = cx.now + self.common.join_wait;
         if let Some(lookups) = &mut self.lookups {
             lookups.refresh(self.id, cx);
         }
         let asked = self.request(wanted.as_deref(), initial, cx);
         match purpose {
             Purpose::Join => {
-                // Who asks nobody need not wait.
-                let nobody = matches!(&asked, Asked::Hosts(hosts) if hosts.is_empty());
+                // Without recipients, there is nothing to wait for.
+                let no_recipients = matches!(&asked, Recipients::Hosts(hosts) if hosts.is_empty());
                 let found = BTreeMap::new();
-                self.led = false;
-                self.search = Some(Search { wanted, asked, found, answered: false });
-                cx.arm(JOIN_OVER, if nobody && !self.is_looking_up() { cx.now } else { over });
-                cx.arm(JOIN_AGAIN, cx.now + self.common.join_wait / ASKS);
+                self.found_coordinator = false;
+                self.search = Some(Search { wanted, asked, found, responded: false });
+                cx.arm(
+                    JOIN_TIMEOUT,
+                    if no_recipients && !self.is_looking_up() { cx.now } else { deadline },
+                );
+                cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / JOIN_REQUESTS);
             }
             Purpose::Merge | Purpose::Addresses => {
-                self.curious.insert(purpose, over);
+                self.report_until.insert(purpose, deadline);
             }
         }
     }
 
-    /// Nobody listens at one of the addresses that were asked. When nobody is left to answer and
-    /// nobody was heard, the wait of a joiner is over: whoever starts from now on finds this member.
-    fn nobody_at(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
+    /// Handles a refused connection to `at`. Ends a joiner's wait if no recipient remains and no
+    /// member was found: any member that starts later will find this one.
+    fn on_refused(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
         let Some(search) = &mut self.search else { return };
-        let nobody = match (&mut search.asked, at) {
-            (Asked::Hosts(hosts), Some(at)) => hosts.remove(&at) && hosts.is_empty(),
-            (Asked::Everybody, None) => true,
-            (Asked::Hosts(_), None) | (Asked::Everybody, Some(_)) => false,
+        let no_recipients = match (&mut search.asked, at) {
+            (Recipients::Hosts(hosts), Some(at)) => hosts.remove(&at) && hosts.is_empty(),
+            (Recipients::All, None) => true,
+            (Recipients::Hosts(_), None) | (Recipients::All, Some(_)) => false,
         };
-        if nobody && search.found.is_empty() && !self.is_looking_up() {
+        if no_recipients && search.found.is_empty() && !self.is_looking_up() {
             self.end_search(cx);
         }
     }
 
-    /// Ends the wait of a joiner: what was found is reported, once.
+    /// Ends a joiner's wait and reports the members found, once.
     fn end_search(&mut self, cx: &mut Cx<'_>) {
-        cx.disarm(JOIN_OVER);
-        cx.disarm(JOIN_AGAIN);
+        cx.disarm(JOIN_TIMEOUT);
+        cx.disarm(JOIN_RETRY);
         if let Some(search) = self.search.take() {
             let members = search.found.into_values().collect();
             cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
@@ -232,27 +238,27 @@ impl Discovery {
         };
         for m in view.members.iter() {
             if *m != cx.local() && cx.group().addresses.physical(*m).is_none() {
-                self.hunt.want(*m, unknown_due);
+                self.address_lookup.want(*m, unknown_due);
             }
         }
-        self.arm_hunt(cx);
+        self.arm_address_lookup(cx);
         if let Some(lookups) = &mut self.lookups {
             lookups.update(self.id, cx);
         }
-        if self.speaks_for_others(cx) {
+        if self.responds_for_others(cx) {
             self.disseminate(&old, cx);
         }
     }
 
-    fn arm_hunt(&self, cx: &mut Cx<'_>) {
-        match self.hunt.next() {
-            Some(at) => cx.arm(HUNT, at),
-            None => cx.disarm(HUNT),
+    fn arm_address_lookup(&self, cx: &mut Cx<'_>) {
+        match self.address_lookup.next() {
+            Some(at) => cx.arm(ADDRESS_LOOKUP, at),
+            None => cx.disarm(ADDRESS_LOOKUP),
         }
     }
 
-    /// Notes what was said of a member, for the address book and for whoever looks for members.
-    fn hear(&mut self, src: Uuid, data: &PingData, how: Heard, cx: &mut Cx<'_>) {
+    /// Records the description of a member in the address book and reports it to running searches.
+    fn record_member(&mut self, src: Uuid, data: &PingData, source: Source, cx: &mut Cx<'_>) {
         let Some(found) = Found::from_ping(src, data) else {
             return cx.drop_from_peer(DropReason::Malformed, None);
         };
@@ -264,43 +270,44 @@ impl Discovery {
         cx.learn(member, name, found.physical);
         if let Some(at) = found.physical {
             self.remember_host(at);
-            self.hunt.found(member);
+            self.address_lookup.found(member);
             cx.raise(Dir::Down, DiscoveryEvent::AddressLearned(member));
         }
         let now = cx.now;
-        self.curious.retain(|_, until| *until > now);
-        if how == Heard::Answer {
-            for purpose in self.curious.keys() {
+        self.report_until.retain(|_, until| *until > now);
+        if source == Source::Response {
+            for purpose in self.report_until.keys() {
                 let members = [found.clone()].into();
                 cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: *purpose, members });
             }
         }
-        self.note_found(found, how, cx);
+        self.note_found(found, source, cx);
     }
 
-    fn note_found(&mut self, found: Found, how: Heard, cx: &mut Cx<'_>) {
+    fn note_found(&mut self, found: Found, source: Source, cx: &mut Cx<'_>) {
         let Some(search) = &mut self.search else { return };
-        match how {
-            Heard::Answer => {
+        match source {
+            Source::Response => {
                 let wanted = search.wanted.as_ref().is_none_or(|w| w.contains(&found.member));
                 let full = search.found.len() >= MAX_FOUND;
                 if wanted && (!full || found.coordinator) {
                     let ends = found.coordinator && self.common.break_on_coord_rsp;
-                    self.led |= found.coordinator;
-                    search.answered = true;
+                    self.found_coordinator |= found.coordinator;
+                    search.responded = true;
                     search.found.insert(found.member, found);
                     if ends {
                         self.end_search(cx);
                     }
                 }
             }
-            // A request tells that its sender lives, but not what it is: an answer is better.
-            Heard::JoinRequest => {
+            // A request shows that its sender is alive but not its role, so a response takes
+            // precedence.
+            Source::JoinRequest => {
                 if search.found.len() < MAX_FOUND {
                     search.found.entry(found.member).or_insert(found);
                 }
             }
-            Heard::OtherRequest => {}
+            Source::OtherRequest => {}
         }
     }
 
@@ -326,17 +333,19 @@ impl Discovery {
             PingKind::Request => self.requested(src, h, &list, cx),
             PingKind::Response => {
                 self.counters.responses += 1;
-                list.iter().for_each(|data| self.hear(src, data, Heard::Answer, cx));
+                list.iter().for_each(|data| self.record_member(src, data, Source::Response, cx));
             }
         }
     }
 
-    /// In a TCP stack a request reaches only those whose address is known, so the wanted member
-    /// itself may never hear it; the coordinator answers for members of its view, as it does at a
-    /// new view. By multicast, everybody hears and only who is wanted answers.
-    fn speaks_for_others(&self, cx: &Cx<'_>) -> bool {
-        let tells = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
-        tells && self.role == Role::Server && cx.group().is_coordinator()
+    /// Returns whether this member responds on behalf of other members.
+    ///
+    /// In a TCP stack, a request reaches only known addresses and may miss the wanted member. The
+    /// coordinator therefore responds for the members of its view, as it does at a view change. A
+    /// multicast request reaches all members, and only the wanted ones respond.
+    fn responds_for_others(&self, cx: &Cx<'_>) -> bool {
+        let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
+        sends_cache && self.role == Role::Server && cx.group().is_coordinator()
     }
 
     fn requested(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
@@ -344,64 +353,65 @@ impl Discovery {
         if h.cluster.as_deref() != ours {
             let from = list.first().and_then(|d| d.physical.as_ref()?.socket_addr());
             let (name, now) = (h.cluster.as_deref().unwrap_or_default().as_bytes(), cx.now);
-            cx.strangers().cluster(name, now, from);
+            cx.foreign_traffic().cluster(name, now, from);
             return cx.drop_from_peer(DropReason::WrongCluster, Some(src));
         }
-        let how = if h.initial { Heard::JoinRequest } else { Heard::OtherRequest };
+        let source = if h.initial { Source::JoinRequest } else { Source::OtherRequest };
         for data in list {
-            self.hear(src, data, how, cx);
+            self.record_member(src, data, source, cx);
         }
         let wanted = list.first().and_then(|d| d.wanted.as_ref()).filter(|w| !w.is_empty());
         let wanted: Option<Vec<Uuid>> =
             wanted.map(|w| w.iter().filter_map(Address::uuid).collect());
-        let meant = wanted.as_ref().is_none_or(|w| w.contains(&cx.local()))
+        let addressed = wanted.as_ref().is_none_or(|w| w.contains(&cx.local()))
             || self.common.return_entire_cache
-            || self.speaks_for_others(cx);
+            || self.responds_for_others(cx);
         let max_rank = self.common.max_rank_to_reply as usize;
         let ranked_out =
             h.initial && max_rank > 0 && cx.group().rank(cx.local()).is_some_and(|r| r >= max_rank);
-        if !meant || ranked_out {
+        if !addressed || ranked_out {
             return;
         }
-        match h.initial && self.role == Role::Client && self.heard_by_all() {
-            // The coordinator heard it too.
-            true if self.led => {}
-            true if self.search.is_some() => self.answer_later(src, wanted, cx),
-            true | false => self.answer(src, wanted.as_deref(), cx),
+        match h.initial && self.role == Role::Client && self.requests_reach_all() {
+            // The coordinator has received the request too.
+            true if self.found_coordinator => {}
+            true if self.search.is_some() => self.respond_later(src, wanted, cx),
+            true | false => self.respond_to(src, wanted.as_deref(), cx),
         }
     }
 
-    /// Whether everybody hears what joiners ask, and not only who is at an address that they know.
-    fn heard_by_all(&self) -> bool {
+    /// Returns whether a joiner's request reaches all members, not just the addresses that it
+    /// knows.
+    fn requests_reach_all(&self) -> bool {
         !matches!(self.kind, DiscoveryKind::TcpPing(_))
     }
 
-    fn answer_later(&mut self, src: Uuid, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
-        if self.askers.is_empty() {
-            cx.arm(ANSWER, cx.now + AFTER_COORDINATOR);
+    fn respond_later(&mut self, src: Uuid, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
+        if self.requesters.is_empty() {
+            cx.arm(RESPOND, cx.now + JOINER_RESPONSE_DELAY);
         }
-        if self.askers.len() < MAX_FOUND {
-            self.askers.insert(src, wanted);
+        if self.requesters.len() < MAX_FOUND {
+            self.requesters.insert(src, wanted);
         }
     }
 
-    fn answer_askers(&mut self, cx: &mut Cx<'_>) {
-        let askers = core::mem::take(&mut self.askers);
-        if self.role == Role::Leaving || self.led {
+    fn send_delayed_responses(&mut self, cx: &mut Cx<'_>) {
+        let requesters = core::mem::take(&mut self.requesters);
+        if self.role == Role::Leaving || self.found_coordinator {
             return;
         }
-        for (asker, wanted) in askers {
-            self.answer(asker, wanted.as_deref(), cx);
+        for (requester, wanted) in requesters {
+            self.respond_to(requester, wanted.as_deref(), cx);
         }
     }
 }
 
-/// In what kind of message a member was described.
+/// The kind of message that described a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Heard {
-    Answer,
+enum Source {
+    Response,
     JoinRequest,
-    /// A member that looks for others: it has joined, although its request does not say so.
+    /// A request from a member that has already joined, although its description says otherwise.
     OtherRequest,
 }
 
@@ -423,9 +433,9 @@ impl Protocol for Discovery {
         }
         self.role = Role::Leaving;
         self.search = None;
-        self.askers.clear();
-        self.curious.clear();
-        self.hunt.clear();
+        self.requesters.clear();
+        self.report_until.clear();
+        self.address_lookup.clear();
         self.members.clear();
     }
 
@@ -450,15 +460,15 @@ impl Protocol for Discovery {
                 self.find(*purpose, wanted.clone(), cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::Discovery(DiscoveryEvent::WhoHas(m))) => {
+            (Dir::Up, Event::Discovery(DiscoveryEvent::AddressNeeded(m))) => {
                 if cx.group().addresses.physical(*m).is_none() {
-                    self.hunt.want(*m, cx.now);
-                    self.arm_hunt(cx);
+                    self.address_lookup.want(*m, cx.now);
+                    self.arm_address_lookup(cx);
                 }
                 Flow::Stop
             }
             (Dir::Up, Event::Discovery(DiscoveryEvent::ConnectionRefused(at))) => {
-                self.nobody_at(*at, cx);
+                self.on_refused(*at, cx);
                 Flow::Stop
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
@@ -492,34 +502,34 @@ impl Protocol for Discovery {
         };
         let header = request.headers.get(self.id);
         if src == cx.local() {
-            // A socket hears its own multicasts too.
+            // The socket also receives its own multicasts.
         } else if self.role == Role::Leaving {
             cx.drop_from_peer(DropReason::NotConnected, Some(src));
         } else if matches!(header, Some(Header::Ping(h)) if h.kind == PingKind::Request) {
             self.receive(src, &request.into(), cx);
         } else {
-            // Answers come by the transport, which knows the cluster that they are of.
+            // Responses must arrive through the transport, which checks their cluster name.
             cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            JOIN_OVER => self.end_search(cx),
-            JOIN_AGAIN => {
-                let silent = self.search.as_ref().filter(|s| !s.answered);
+            JOIN_TIMEOUT => self.end_search(cx),
+            JOIN_RETRY => {
+                let silent = self.search.as_ref().filter(|s| !s.responded);
                 if let Some(wanted) = silent.map(|s| s.wanted.clone()) {
                     self.request(wanted.as_deref(), true, cx);
-                    cx.arm(JOIN_AGAIN, cx.now + self.common.join_wait / ASKS);
+                    cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / JOIN_REQUESTS);
                 }
             }
-            ANSWER => self.answer_askers(cx),
-            HUNT => {
-                let wanted = self.hunt.take_due(cx.now, self.common.max_listed());
+            RESPOND => self.send_delayed_responses(cx),
+            ADDRESS_LOOKUP => {
+                let wanted = self.address_lookup.take_due(cx.now, self.common.max_listed());
                 if !wanted.is_empty() && self.role != Role::Leaving {
                     self.request(Some(&wanted), false, cx);
                 }
-                self.arm_hunt(cx);
+                self.arm_address_lookup(cx);
             }
             _ => {}
         }
@@ -527,10 +537,10 @@ impl Protocol for Discovery {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::DiscoveryPlace(reply) if self.id != self.kind.id() => {
+            Query::DiscoveryMethod(reply) if self.id != self.kind.id() => {
                 reply.send(alloc::format!("through {}", self.name))
             }
-            Query::DiscoveryPlace(reply) => reply.send(self.kind.place()),
+            Query::DiscoveryMethod(reply) => reply.send(self.kind.describe_method()),
             _ => None,
         }
     }

@@ -1,10 +1,10 @@
-//! FD_ALL3: whoever was not heard of for `timeout` is suspected.
+//! FD_ALL3: suspects members that have been silent for `timeout`.
 //!
-//! Every member multicasts a heartbeat per `interval`, unless it multicast something else since the
-//! last one; any message counts as a sign of life. A late timer of our own is not a dead peer: silence
-//! is measured on the clock that stands still while this process does ([`Cx::awake`]). Only the member
-//! that would be coordinator without the suspects reports them. Never sends to one member alone, never
-//! excludes anybody itself.
+//! Every member multicasts one heartbeat per `interval`, unless it has multicast another message
+//! since the last one. Any message counts as a sign of life. Silence is measured in
+//! [`Cx::running_time`], which excludes pauses of this process, so a late local timer is not
+//! mistaken for a dead peer. Only the member that would be coordinator without the suspects reports
+//! them. The protocol never sends unicasts and never excludes a member itself.
 
 use super::report_suspects;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
@@ -21,22 +21,23 @@ use core::time::Duration;
 attributes! {
     /// Failure detection by heartbeats (JGroups `FD_ALL3`).
     pub struct FdAll3Config for "FD_ALL3" {
-        /// A member that was silent for this long is suspected. Default 40 s. Must be larger than
-        /// `interval`, and is best a multiple of it: one lost heartbeat must not be enough.
+        /// How long a member may be silent before it is suspected. Default 40 s. Must be larger
+        /// than `interval`, and should be a multiple of it, so that one lost heartbeat causes no
+        /// suspicion.
         timeout: Duration = Duration::from_secs(40),
-        /// Time between heartbeats. Default 8 s; tcp preset 5 s.
+        /// Interval between heartbeats. Default 8 s; the tcp preset uses 5 s.
         interval: Duration = Duration::from_secs(8),
     }
 }
 
 const TICK: TimerKey = TimerKey(0);
 
-/// The protocol. See the module documentation.
+/// The FD_ALL3 protocol. See the module documentation.
 #[derive(Debug)]
 pub struct FdAll3 {
     config: FdAll3Config,
-    /// When each other member of the view was last heard of, by the time that we were awake.
-    heard: BTreeMap<Uuid, Time>,
+    /// When a message was last received from each other member, in running time.
+    last_seen: BTreeMap<Uuid, Time>,
     suspects: BTreeMap<Uuid, Suspicion>,
     multicast_since_tick: bool,
     heartbeats_sent: u64,
@@ -45,12 +46,12 @@ pub struct FdAll3 {
 }
 
 impl FdAll3 {
-    /// With these settings.
+    /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: FdAll3Config) -> Self {
         Self {
             config,
-            heard: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
             suspects: BTreeMap::new(),
             multicast_since_tick: false,
             heartbeats_sent: 0,
@@ -60,8 +61,8 @@ impl FdAll3 {
     }
 
     fn alive(&mut self, m: Uuid, cx: &mut Cx<'_>) {
-        let Some(heard) = self.heard.get_mut(&m) else { return };
-        *heard = cx.awake();
+        let Some(last_seen) = self.last_seen.get_mut(&m) else { return };
+        *last_seen = cx.running_time();
         if !self.suspects.is_empty() && self.suspects.remove(&m).is_some() {
             cx.raise(Dir::Up, FailureEvent::Unsuspect([m].into()));
         }
@@ -70,9 +71,9 @@ impl FdAll3 {
     fn tick(&mut self, cx: &mut Cx<'_>) {
         if !core::mem::take(&mut self.multicast_since_tick) {
             self.heartbeats_sent += 1;
-            let beat =
+            let heartbeat =
                 WireMessage::multicast(Body::Empty).with_header(ProtId::FD_ALL3, Header::Heartbeat);
-            cx.send_down(beat);
+            cx.send_down(heartbeat);
         }
         self.check(cx);
         self.schedule(cx);
@@ -80,8 +81,8 @@ impl FdAll3 {
 
     fn check(&mut self, cx: &mut Cx<'_>) {
         let by = cx.local();
-        for (m, heard) in &self.heard {
-            let silent = cx.awake().since(*heard);
+        for (m, last_seen) in &self.last_seen {
+            let silent = cx.running_time().since(*last_seen);
             if silent > self.config.timeout && !self.suspects.contains_key(m) {
                 self.suspicions += 1;
                 let (member, why) = (*m, Evidence::Silence(silent));
@@ -95,33 +96,33 @@ impl FdAll3 {
     }
 
     fn schedule(&mut self, cx: &mut Cx<'_>) {
-        if self.heard.is_empty() {
+        if self.last_seen.is_empty() {
             cx.disarm(TICK);
         } else {
             cx.arm(TICK, cx.now + self.config.interval);
         }
     }
 
-    /// Records of those who stay are kept; newcomers start as just heard.
+    /// Keeps the records of surviving members and treats new members as just seen.
     fn adopt_view(&mut self, cx: &mut Cx<'_>) {
-        let (now, local) = (cx.awake(), cx.local());
+        let (now, local) = (cx.running_time(), cx.local());
         let members: Vec<Uuid> =
             cx.group().members().iter().copied().filter(|m| *m != local).collect();
-        self.heard.retain(|m, _| members.contains(m));
+        self.last_seen.retain(|m, _| members.contains(m));
         self.suspects.retain(|m, _| members.contains(m));
         for m in members {
-            self.heard.entry(m).or_insert(now);
+            self.last_seen.entry(m).or_insert(now);
         }
-        if self.heard.is_empty() || cx.armed(TICK).is_none() {
+        if self.last_seen.is_empty() || cx.armed(TICK).is_none() {
             self.schedule(cx);
         }
     }
 }
 
-/// A message that another member sends again, to one or to all, carries its author's address: it
-/// says nothing of whether the author lives, nor does it show its author's peers that its sender
-/// does.
-fn is_resent(m: &Message) -> bool {
+/// Returns whether `m` is a retransmission. Another member may retransmit a message under its
+/// original sender's address, so it proves neither that the original sender is alive nor, to the
+/// receivers, that the retransmitting member is.
+fn is_retransmission(m: &Message) -> bool {
     m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(NakAckHeader::XmitRsp(_))))
 }
 
@@ -134,7 +135,7 @@ impl Protocol for FdAll3 {
                 down: Traffic::Multicast,
                 up: Traffic::Both,
                 events: true,
-                patient_timers: true,
+                deferrable_timers: true,
                 ..Interests::default()
             },
             provides: &[Facility::FailureDetection],
@@ -148,22 +149,22 @@ impl Protocol for FdAll3 {
     }
 
     fn down(&mut self, msg: &mut Message, _cx: &mut Cx<'_>) -> Flow {
-        self.multicast_since_tick |= !is_resent(msg);
+        self.multicast_since_tick |= !is_retransmission(msg);
         Flow::Pass
     }
 
-    fn run_down(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+    fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         self.multicast_since_tick = true;
         RunFlow::Pass
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.alive(row.src, cx);
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.alive(run.src, cx);
         RunFlow::Pass
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if !batch.messages().iter().all(is_resent) {
+        if !batch.messages().iter().all(is_retransmission) {
             self.alive(batch.src, cx);
         }
         if batch.marks().meets(crate::types::batch::Marks::of(ProtId::FD_ALL3)) {
@@ -179,8 +180,8 @@ impl Protocol for FdAll3 {
             (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 for m in list {
                     self.suspects.remove(m);
-                    if let Some(heard) = self.heard.get_mut(m) {
-                        *heard = cx.awake();
+                    if let Some(last_seen) = self.last_seen.get_mut(m) {
+                        *last_seen = cx.running_time();
                     }
                 }
             }
@@ -223,11 +224,11 @@ mod tests {
         s
     }
 
-    fn beat() -> WireMessage {
+    fn heartbeat() -> WireMessage {
         WireMessage::multicast(Body::Empty).with_header(ProtId::FD_ALL3, Header::Heartbeat)
     }
 
-    fn resent(m: WireMessage) -> WireMessage {
+    fn retransmitted(m: WireMessage) -> WireMessage {
         m.with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::XmitRsp(7)))
     }
 
@@ -251,7 +252,7 @@ mod tests {
         let mut s = member(1);
         for _ in 0..4 {
             s.run(Duration::from_secs(1));
-            s.arrive(2, beat());
+            s.arrive(2, heartbeat());
         }
         assert_eq!(suspected(&s), []);
         s.run(Duration::from_millis(1100));
@@ -259,11 +260,11 @@ mod tests {
     }
 
     #[test]
-    fn only_the_member_that_would_be_coordinator_reports() {
+    fn only_prospective_coordinator_reports() {
         let mut s = member(2);
         for _ in 0..6 {
             s.run(Duration::from_secs(1));
-            s.arrive(1, beat());
+            s.arrive(1, heartbeat());
         }
         assert_eq!(suspected(&s), []);
     }
@@ -289,29 +290,29 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_another_member_resends_is_no_sign_of_life_of_its_author() {
+    fn retransmission_is_no_sign_of_life() {
         let mut s = member(1);
         for _ in 0..6 {
             s.run(Duration::from_secs(1));
-            s.arrive(3, resent(WireMessage::unicast(id(1), Body::Empty)));
-            s.arrive(3, resent(WireMessage::multicast(Body::Empty)));
-            s.arrive(2, beat());
+            s.arrive(3, retransmitted(WireMessage::unicast(id(1), Body::Empty)));
+            s.arrive(3, retransmitted(WireMessage::multicast(Body::Empty)));
+            s.arrive(2, heartbeat());
         }
         assert_eq!(suspected(&s), [id(3)]);
     }
 
     #[test]
-    fn a_message_sent_again_for_another_member_takes_the_place_of_no_heartbeat() {
+    fn retransmission_does_not_replace_heartbeat() {
         let mut s = member(1);
         s.run(Duration::from_millis(500));
-        s.send(resent(WireMessage::multicast(Body::Empty)), None);
+        s.send(retransmitted(WireMessage::multicast(Body::Empty)), None);
         assert_eq!(s.sent().len(), 1);
         s.run(Duration::from_secs(1));
         assert_eq!(s.sent().len(), 1, "the heartbeat");
     }
 
     #[test]
-    fn a_multicast_takes_the_place_of_a_heartbeat() {
+    fn multicast_replaces_heartbeat() {
         let mut s = member(1);
         s.send(WireMessage::multicast(Body::bytes(&b"x"[..])), None);
         assert_eq!(s.sent().len(), 1);
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_slept_itself_accuses_nobody() {
+    fn local_pause_causes_no_suspicion() {
         let mut s = member(1);
         s.now += Duration::from_secs(60);
         s.stack.advance(s.now, false);
@@ -332,26 +333,26 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_judged_while_received_input_waits() {
+    fn tick_is_deferred_while_input_is_queued() {
         let mut s = member(1);
         s.now += Duration::from_millis(1000);
         s.stack.advance(s.now, true);
-        assert!(s.sent().is_empty(), "the tick waits for the input");
+        assert!(s.sent().is_empty(), "the tick is deferred until the input is processed");
     }
 
     #[test]
-    fn a_view_forgets_leavers_and_starts_newcomers_fresh() {
+    fn rejoined_member_gets_a_fresh_timeout() {
         let mut s = member(1);
         s.run(Duration::from_millis(3900));
         s.install(view(2, &[1, 2]));
         s.install(view(3, &[1, 2, 3]));
-        s.arrive(2, beat());
+        s.arrive(2, heartbeat());
         s.run(Duration::from_millis(2000));
-        assert_eq!(suspected(&s), [], "member 3 was heard when it came back");
+        assert_eq!(suspected(&s), [], "the timeout of member 3 restarts when it rejoins");
     }
 
     #[test]
-    fn a_lone_member_is_quiet() {
+    fn single_member_sends_no_heartbeats() {
         let mut s = member(1);
         s.install(view(2, &[1]));
         s.sent();

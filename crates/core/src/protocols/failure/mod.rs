@@ -20,10 +20,10 @@ use alloc::collections::BTreeMap;
 /// act alone if each had found only some of the members before this one.
 pub(crate) fn report_suspects(own: &BTreeMap<Uuid, Suspicion>, cx: &mut Cx<'_>) -> bool {
     let mut suspects = own.clone();
-    for answer in
+    for result in
         [cx.ask_below(|reply| Query::Suspects(reply)), cx.ask_above(|reply| Query::Suspects(reply))]
     {
-        let Some(others) = answer else { continue };
+        let Some(others) = result else { continue };
         for s in others.into_iter().filter(|s| cx.is_member(s.member)) {
             suspects.entry(s.member).or_insert(s);
         }

@@ -1,6 +1,6 @@
-//! DELAY: holds messages back for a while, in one or both directions.
+//! DELAY: delays messages in one or both directions.
 //!
-//! With a spread of 0 the order is kept; with a spread, messages may overtake each other, as in a
+//! With a spread of 0 the order is preserved. Otherwise messages may overtake each other, as in a
 //! network.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
@@ -11,13 +11,13 @@ use core::time::Duration;
 attributes! {
     /// Delays messages, for tests (JGroups `DELAY`).
     pub struct DelayConfig for "DELAY" {
-        /// Delay of received messages. Default 0: none.
+        /// Delay of received messages. Default 0 (no delay).
         in_delay: Duration = Duration::ZERO,
-        /// Delay of sent messages. Default 0: none.
+        /// Delay of sent messages. Default 0 (no delay).
         out_delay: Duration = Duration::ZERO,
-        /// Up to this much is added at random to each delay. Default 0.
+        /// Maximum random time added to each delay. Default 0.
         spread: Duration = Duration::ZERO,
-        /// At most so many messages are held; beyond it they pass at once. Default 100000.
+        /// Maximum number of delayed messages; further messages pass immediately. Default 100000.
         max_held: u32 = 100_000,
     }
 }
@@ -30,7 +30,7 @@ enum Held {
     Up(Batch),
 }
 
-/// The protocol. See the module documentation.
+/// The DELAY layer, which delays messages for tests.
 #[derive(Debug)]
 pub struct Delay {
     config: DelayConfig,
@@ -39,7 +39,7 @@ pub struct Delay {
 }
 
 impl Delay {
-    /// With these settings.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: DelayConfig) -> Self {
         Self { config, held: BTreeMap::new(), next: 0 }
@@ -49,9 +49,9 @@ impl Delay {
         self.held.len() >= self.config.max_held as usize
     }
 
-    fn hold(&mut self, delay: Duration, what: Held, cx: &mut Cx<'_>) {
+    fn hold(&mut self, delay: Duration, item: Held, cx: &mut Cx<'_>) {
         let spread = cx.rng().duration(Duration::ZERO, self.config.spread);
-        self.held.insert((cx.now + delay + spread, self.next), what);
+        self.held.insert((cx.now + delay + spread, self.next), item);
         self.next += 1;
         self.schedule(cx);
     }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_leave_after_the_delay_and_in_order() {
+    fn sent_messages_are_delayed_in_order() {
         let mut s = member(DelayConfig { out_delay: ms(10), ..DelayConfig::default() });
         for i in 0..5u8 {
             s.send(WireMessage::multicast(Body::bytes(alloc::vec![i])), None);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn received_messages_wait_too() {
+    fn received_messages_are_delayed() {
         let mut s = member(DelayConfig { in_delay: ms(10), ..DelayConfig::default() });
         s.arrive(2, WireMessage::multicast(Body::bytes(&b"x"[..])));
         s.run(ms(9));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn stopping_answers_who_waits_for_a_held_message() {
+    fn stop_resolves_tokens_of_delayed_messages() {
         let mut s = member(DelayConfig { out_delay: ms(10), ..DelayConfig::default() });
         s.send(WireMessage::multicast(Body::Empty), Some(crate::OpId(1)));
         assert_eq!(s.stack.tokens_outstanding(), 1);

@@ -1,26 +1,26 @@
-//! DISCARD: drops a share of the messages that pass, in one or both directions.
+//! DISCARD: drops a random fraction of the messages in one or both directions.
 //!
-//! Stands above the transport as a rule; what it drops there the reliable protocols repair. The
-//! member's own looped-back messages pass unless `excludes_self` is off.
+//! It is usually placed directly above the transport, where the reliable protocols repair the loss.
+//! Loopback messages pass unless `excludes_self` is false.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
 
 attributes! {
-    /// Loses messages at random, for tests (JGroups `DISCARD`).
+    /// Drops messages at random, for tests (JGroups `DISCARD`).
     pub struct DiscardConfig for "DISCARD" {
-        /// Share of received messages that is dropped, 0 to 1. Default 0.
+        /// Fraction of received messages to drop, from 0 to 1. Default 0.
         up: f64 = 0.0,
-        /// Share of sent messages that is dropped, 0 to 1. Default 0.
+        /// Fraction of sent messages to drop, from 0 to 1. Default 0.
         down: f64 = 0.0,
-        /// Drop everything in both directions. Default false.
+        /// Whether to drop all messages in both directions. Default false.
         discard_all: bool = false,
-        /// Never drop the member's own messages to itself. Default true.
+        /// Whether received loopback messages are exempt from dropping. Default true.
         excludes_self: bool = true,
     }
 }
 
-/// The protocol. See the module documentation.
+/// The DISCARD layer, which drops messages at random for tests.
 #[derive(Debug)]
 pub struct Discard {
     config: DiscardConfig,
@@ -29,7 +29,7 @@ pub struct Discard {
 }
 
 impl Discard {
-    /// With these settings.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: DiscardConfig) -> Self {
         Self { config, dropped_up: 0, dropped_down: 0 }
@@ -49,12 +49,12 @@ impl Protocol for Discard {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        let share = if self.config.discard_all { 1.0 } else { self.config.down };
-        if share <= 0.0 || !cx.rng().chance(share) {
+        let fraction = if self.config.discard_all { 1.0 } else { self.config.down };
+        if fraction <= 0.0 || !cx.rng().chance(fraction) {
             return Flow::Pass;
         }
         self.dropped_down += 1;
-        // The network lost it; whoever waits for it to be accepted is told that it was.
+        // As with loss in the network, the send itself succeeds.
         if let Some(t) = msg.token.take() {
             cx.resolve(t, Ok(()));
         }
@@ -63,13 +63,13 @@ impl Protocol for Discard {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let share = if self.config.discard_all { 1.0 } else { self.config.up };
+        let fraction = if self.config.discard_all { 1.0 } else { self.config.up };
         let own = batch.src == cx.local();
-        if share <= 0.0 || (own && self.config.excludes_self) {
+        if fraction <= 0.0 || (own && self.config.excludes_self) {
             return;
         }
         let (src, before) = (batch.src, batch.len());
-        batch.retain(|_| !cx.rng().chance(share));
+        batch.retain(|_| !cx.rng().chance(fraction));
         for _ in batch.len()..before {
             self.dropped_up += 1;
             cx.drop_from_peer(DropReason::Injected, Some(src));
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn about_the_configured_share_is_dropped() {
+    fn drops_about_the_configured_fraction() {
         let mut s = member(DiscardConfig { up: 0.3, ..DiscardConfig::default() });
         for _ in 0..1000 {
             s.arrive(2, WireMessage::multicast(Body::bytes(&b"x"[..])));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn own_messages_come_back_although_all_others_are_dropped() {
+    fn loopback_messages_are_not_dropped() {
         let config = DiscardConfig { up: 1.0, ..DiscardConfig::default() };
         let mut s = member(config);
         s.send(WireMessage::multicast(Body::bytes(&b"x"[..])), None);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_message_still_answers_who_waits_for_it() {
+    fn dropped_message_resolves_its_token() {
         let mut s = member(DiscardConfig { discard_all: true, ..DiscardConfig::default() });
         s.send(WireMessage::multicast(Body::Empty), Some(crate::OpId(1)));
         assert_eq!(s.stack.tokens_outstanding(), 0);

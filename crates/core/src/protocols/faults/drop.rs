@@ -1,5 +1,7 @@
-//! DROP: loses the messages of certain protocols. In JGroups a program gives it filters; here they are
-//! names of protocols, so that a file can say it too.
+//! DROP: drops the messages of selected protocols.
+//!
+//! In JGroups the filters are set programmatically. Here they are protocol names, so that a
+//! configuration file can set them too.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::AttrValue;
@@ -8,7 +10,7 @@ use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Protocols by name.
+/// A set of protocols, written as comma-separated names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolNames(Vec<ProtId>);
 
@@ -31,18 +33,18 @@ impl AttrValue for ProtocolNames {
 }
 
 attributes! {
-    /// Loses messages with the headers of certain protocols, for tests (JGroups `DROP`).
+    /// Drops messages that have a header of selected protocols, for tests (JGroups `DROP`).
     pub struct DropConfig for "DROP" {
-        /// Received messages with a header of one of these are lost. Default none.
+        /// Protocols whose header causes a received message to be dropped. Default none.
         up: ProtocolNames = ProtocolNames::default(),
-        /// Sent messages with a header of one of these are lost. Default none.
+        /// Protocols whose header causes a sent message to be dropped. Default none.
         down: ProtocolNames = ProtocolNames::default(),
-        /// After so many messages nothing is lost any more. Default 0: it never ends.
+        /// Total number of messages to drop. Default 0 (unlimited).
         times: u32 = 0,
     }
 }
 
-/// The protocol. See the module documentation.
+/// The DROP layer, which drops the messages of selected protocols for tests.
 #[derive(Debug)]
 pub struct Drop {
     config: DropConfig,
@@ -50,17 +52,17 @@ pub struct Drop {
 }
 
 impl Drop {
-    /// With these settings.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: DropConfig) -> Self {
         Self { config, dropped: 0 }
     }
 
-    /// Whether this one is lost. Counts it.
+    /// Returns whether to drop `m`, and counts it if so.
     fn hits(&mut self, up: bool, m: &Message) -> bool {
         let names = if up { &self.config.up } else { &self.config.down };
-        let most = u64::from(self.config.times);
-        let hit = names.any(m) && (most == 0 || self.dropped < most);
+        let limit = u64::from(self.config.times);
+        let hit = names.any(m) && (limit == 0 || self.dropped < limit);
         self.dropped += u64::from(hit);
         hit
     }
@@ -82,7 +84,7 @@ impl Protocol for Drop {
         if !self.hits(false, msg) {
             return Flow::Pass;
         }
-        // The network lost it; whoever waits for it to be accepted is told that it was.
+        // As with loss in the network, the send itself succeeds.
         if let Some(t) = msg.token.take() {
             cx.resolve(t, Ok(()));
         }
@@ -128,8 +130,8 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_the_named_protocols_are_lost_so_many_times() {
-        let names = ProtocolNames::parse("rsvp, GMS").expect("there are such");
+    fn drops_selected_protocols_up_to_the_limit() {
+        let names = ProtocolNames::parse("rsvp, GMS").expect("known protocol names");
         assert_eq!(names.show(), "RSVP,GMS");
         let config = DropConfig { up: names.clone(), down: names, times: 3 };
         let mut s = Solo::new(1, [Box::new(Drop::new(config)) as Box<dyn Protocol>].into());
@@ -138,11 +140,11 @@ mod tests {
         s.send(marked(), Some(crate::OpId(1)));
         assert_eq!((s.sent().len(), s.stack.tokens_outstanding()), (0, 0));
         s.send(marked(), None);
-        assert_eq!(s.sent().len(), 1, "three were lost already");
+        assert_eq!(s.sent().len(), 1, "three were dropped already");
     }
 
     #[test]
-    fn a_name_of_no_protocol_is_refused() {
+    fn unknown_protocol_name_is_refused() {
         assert_eq!(ProtocolNames::parse("GMS,NOBODY"), None);
     }
 }

@@ -1,26 +1,26 @@
-//! DUPL: copies of messages, as a network that delivers packets twice makes them.
+//! DUPL: duplicates messages, like a network that delivers packets more than once.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, attributes};
 
 attributes! {
-    /// Copies messages, for tests (JGroups `DUPL`).
+    /// Duplicates messages, for tests (JGroups `DUPL`).
     pub struct DuplConfig for "DUPL" {
-        /// Copies of each received message. Default 1; 0: none.
+        /// Number of extra copies of each received message, at most 100. Default 1.
         incoming_copies: u32 = 1,
-        /// Copies of each sent message. Default 1; 0: none.
+        /// Number of extra copies of each sent message, at most 100. Default 1.
         outgoing_copies: u32 = 1,
-        /// Whether messages to one member are copied. Default true.
+        /// Whether unicasts are duplicated. Default true.
         copy_unicast_msgs: bool = true,
-        /// Whether messages to all are copied. Default true.
+        /// Whether multicasts are duplicated. Default true.
         copy_multicast_msgs: bool = true,
     }
 }
 
-/// No message has more copies.
-const MOST_COPIES: u32 = 100;
+/// Maximum number of extra copies per message.
+const MAX_COPIES: u32 = 100;
 
-/// The protocol. See the module documentation.
+/// The DUPL layer, which duplicates messages for tests.
 #[derive(Debug)]
 pub struct Dupl {
     config: DuplConfig,
@@ -28,18 +28,18 @@ pub struct Dupl {
 }
 
 impl Dupl {
-    /// With these settings.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: DuplConfig) -> Self {
         Self { config, copies: 0 }
     }
 
-    fn copies(&self, multicast: bool, of_each: u32) -> u32 {
+    fn copies(&self, multicast: bool, configured: u32) -> u32 {
         let wanted = match multicast {
             true => self.config.copy_multicast_msgs,
             false => self.config.copy_unicast_msgs,
         };
-        if wanted { of_each.min(MOST_COPIES) } else { 0 }
+        if wanted { configured.min(MAX_COPIES) } else { 0 }
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
     use alloc::boxed::Box;
 
     #[test]
-    fn messages_have_as_many_copies_as_was_asked_for() {
+    fn makes_the_configured_number_of_copies() {
         let config = DuplConfig {
             incoming_copies: 2,
             outgoing_copies: 3,
@@ -97,6 +97,6 @@ mod tests {
         assert_eq!(s.delivered().len(), 1);
         s.send(WireMessage::multicast(Body::bytes(&b"y"[..])), Some(crate::OpId(1)));
         assert_eq!(s.sent().len(), 4);
-        assert_eq!(s.stack.tokens_outstanding(), 0, "only the original answers");
+        assert_eq!(s.stack.tokens_outstanding(), 0, "only the original has a token");
     }
 }

@@ -1,4 +1,5 @@
-//! Fault layers, for tests and drills: they are protocols like any other and may stand anywhere.
+//! Fault-injection layers for tests and drills. They are ordinary protocols and can be placed
+//! anywhere in a stack.
 
 pub mod delay;
 pub mod discard;

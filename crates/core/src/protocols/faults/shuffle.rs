@@ -1,4 +1,4 @@
-//! SHUFFLE: hands messages on in another order, as a network with several paths does.
+//! SHUFFLE: reorders messages, like a network with several paths.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, SendRefusal, TimerKey, attributes};
@@ -12,9 +12,9 @@ attributes! {
         up: bool = true,
         /// Whether sent messages are reordered. Default false.
         down: bool = false,
-        /// So many messages are collected before they are handed on. Default 10.
+        /// Number of messages collected before they are released in random order. Default 10.
         max_size: u32 = 10,
-        /// They are handed on after this time at the latest. Default 1.5 s.
+        /// Maximum time for which messages are collected. Default 1.5 s.
         max_time: Duration = Duration::from_millis(1_500),
     }
 }
@@ -22,7 +22,7 @@ attributes! {
 const UP: TimerKey = TimerKey(0);
 const DOWN: TimerKey = TimerKey(1);
 
-/// The protocol. See the module documentation.
+/// The SHUFFLE layer, which reorders messages for tests.
 #[derive(Debug)]
 pub struct Shuffle {
     config: ShuffleConfig,
@@ -31,7 +31,7 @@ pub struct Shuffle {
 }
 
 impl Shuffle {
-    /// With these settings.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: ShuffleConfig) -> Self {
         Self { config, up: Vec::new(), down: Vec::new() }
@@ -89,7 +89,7 @@ impl Protocol for Shuffle {
         Flow::Stop
     }
 
-    /// The member's own messages pass: no network reorders them.
+    /// Loopback messages pass, because no network reorders them.
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if !self.config.up || batch.src == cx.local() || batch.is_empty() {
             return;
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn received_messages_come_in_another_order_when_enough_are_there() {
+    fn received_messages_are_shuffled_at_max_size() {
         let mut s = member(ShuffleConfig::default());
         s.arrive_all(2, numbers(9));
         assert!(s.delivered().is_empty());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn stopping_answers_who_waits_for_a_held_message() {
+    fn stop_resolves_tokens_of_collected_messages() {
         let mut s = member(ShuffleConfig { down: true, ..ShuffleConfig::default() });
         s.send(WireMessage::multicast(Body::Empty), Some(crate::OpId(1)));
         assert_eq!(s.stack.tokens_outstanding(), 1);

@@ -1,14 +1,15 @@
-//! The layer: the sending half, the lines, and what opens them.
+//! The flow-control layer: its send side, its queues and the events that unblock them.
 //!
-//! A wait for credit ends by credit, by the members that owe it leaving the view, by withdrawal or
-//! by the stop of the stack; the application hears after one second who it is waiting for.
+//! A wait for credit ends when credit arrives, when the blocking members leave the view, when the
+//! message is withdrawn, or when the stack stops. After one second the application is notified of
+//! the blocking members.
 
 use super::credits::Account;
 use super::grants::multicasts_wait;
 use super::send_queue::{Class, SendQueue, Waiting};
 use super::slow_receivers::{REMIND, SlowReceivers};
 use super::{FlowSettings, RefusedWhole, SlowMember, fragment_of};
-use crate::protocols::stable::who_holds_back;
+use crate::protocols::stable::stability_blockers;
 use crate::stack::query::{CreditAccount, Outstanding, SendCapacity};
 use crate::stack::trace::Admitted;
 use crate::types::capabilities;
@@ -22,44 +23,44 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long a message waits before the application hears who limits it (DECISIONS 16).
+/// The time for which a message is blocked before the application is notified.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
-/// Requests of credit, and reports.
+/// Timer for credit requests, `Blocked` events and exclusions.
 const TICK: TimerKey = TimerKey(0);
 
-/// What a Java member has acknowledged is looked at again.
-const LOOK: TimerKey = TimerKey(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// Timer for checking again how much a JGroups member has acknowledged.
+const RECHECK_CLAIM: TimerKey = TimerKey(2);
+const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Requests of others that may prove a lost grant.
+/// Timer for received credit requests that may prove a lost grant.
 pub(super) const RESYNC: TimerKey = TimerKey(1);
 
-/// Flow control of one pool: MFC (one line, whose messages cost their length at every member) or UFC
-/// (one line per destination).
+/// Flow control for one pool: MFC (one queue, whose messages are charged to every member) or UFC
+/// (one queue per destination).
 #[derive(Debug)]
 pub struct FlowControl {
     pub(super) pool: Pool,
-    /// The protocol's own header id.
+    /// The protocol id of this layer's headers.
     pub(super) id: ProtId,
     pub(super) settings: FlowSettings,
-    /// Exactly the members of the view, this one included.
+    /// One account for each member of the view, including this member.
     pub(super) accounts: BTreeMap<Uuid, Account>,
-    /// Lines where something waits, by destination; `None` is the line of multicasts.
-    pub(super) lines: BTreeMap<Option<Uuid>, SendQueue>,
-    /// Payload bytes and messages in all lines.
+    /// The non-empty queues by destination; `None` is the multicast queue.
+    pub(super) queues: BTreeMap<Option<Uuid>, SendQueue>,
+    /// Total payload bytes in all queues.
     pub(super) waiting_bytes: u64,
     pub(super) waiting_messages: u64,
     epoch: u32,
-    /// The own multicasts that are not stable are too many: the line of multicasts stands still.
+    /// Whether too many of this member's multicasts are unstable, which pauses the multicast queue.
     pub(super) window_full: bool,
     pub(super) refused: RefusedWhole,
-    /// Who gives no credit, if that is to have consequences.
-    pub(super) debtors: Option<SlowReceivers>,
+    /// The exclusion deadlines, if the policy is `exclude`.
+    pub(super) slow_receivers: Option<SlowReceivers>,
     pub(super) counters: Counters,
 }
 
-/// For [`crate::Protocol::inspect`].
+/// Metrics for [`crate::Protocol::inspect`].
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     blockings: u64,
@@ -96,12 +97,12 @@ impl Protocol for FlowControl {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
-            self.refuse_line(dest, &SendRefusal::Closed, cx);
+        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
+        for dest in queues {
+            self.refuse_queue(dest, &SendRefusal::Closed, cx);
         }
         self.accounts.clear();
-        self.debtors = SlowReceivers::new(&self.settings);
+        self.slow_receivers = SlowReceivers::new(&self.settings);
         self.window_full = false;
     }
 
@@ -114,21 +115,22 @@ impl Protocol for FlowControl {
             trace_admitted(msg, cx);
             return Flow::Pass;
         }
-        if self.refused.takes_too(msg, cx) {
+        if self.refused.discard_if_refused(msg, cx) {
             return Flow::Stop;
         }
         let (length, limit) = (msg.length() as u64, self.settings.terms.max);
-        // Even if no account would be charged: a later fragment might have to wait, and could not.
+        // This applies even if no account would be charged: a later fragment might have to wait for
+        // credit that can never suffice.
         if length > limit {
             self.refused.refuse(msg, SendRefusal::TooLarge { size: length, limit }, cx);
             return Flow::Stop;
         }
         let class = if msg.has(Flags::OOB) { Class::Oob } else { Class::Regular };
         let loops = !msg.hints.contains(Hints::DONT_LOOPBACK);
-        let line = self.lines.get(&dest);
-        if line.is_none_or(|l| l.is_open_to(class, length)) && self.fits(dest, loops, length, cx) {
-            if let Some(line) = self.lines.get_mut(&dest) {
-                line.note_overtaking(length);
+        let queue = self.queues.get(&dest);
+        if queue.is_none_or(|l| l.is_open_to(class, length)) && self.fits(dest, loops, length, cx) {
+            if let Some(queue) = self.queues.get_mut(&dest) {
+                queue.note_overtaking(length);
             }
             self.spend(dest, loops, length, cx.local());
             trace_admitted(msg, cx);
@@ -136,7 +138,7 @@ impl Protocol for FlowControl {
         }
         if msg.hints.contains(Hints::DONT_BLOCK) {
             let mut by = self.limiters(dest, loops, length, cx.local());
-            self.add_who_holds_back(dest, &mut by, cx);
+            self.add_stability_blockers(dest, &mut by, cx);
             self.refused.refuse(msg, SendRefusal::WouldBlock { by }, cx);
             return Flow::Stop;
         }
@@ -144,16 +146,16 @@ impl Protocol for FlowControl {
         Flow::Stop
     }
 
-    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.charge_run(row, cx)
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.charge_run(run, cx)
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         self.take_batch(batch, cx);
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.count_run(row, cx);
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.count_run(run, cx);
         RunFlow::Pass
     }
 
@@ -182,16 +184,16 @@ impl Protocol for FlowControl {
         match key {
             RESYNC => return self.resynchronise(cx),
             REVIEW => return self.review_shares(cx),
-            LOOK => return self.pump_all(cx),
+            RECHECK_CLAIM => return self.pump_all(cx),
             REMIND => return self.remind_again(cx),
             _ => {}
         }
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
+        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
+        for dest in queues {
             for class in Class::ALL {
-                let Some(line) = self.lines.get_mut(&dest) else { continue };
-                if line.ask_at(class).is_some_and(|at| at <= cx.now) {
-                    line.asked(class, self.settings.max_block_time);
+                let Some(queue) = self.queues.get_mut(&dest) else { continue };
+                if queue.ask_at(class).is_some_and(|at| at <= cx.now) {
+                    queue.asked(class, self.settings.max_block_time);
                     if self.ask(dest, Some(class), cx) {
                         self.pump(dest, cx);
                     }
@@ -199,12 +201,12 @@ impl Protocol for FlowControl {
             }
             self.report(dest, cx);
         }
-        self.exclude_debtors(cx);
+        self.exclude_slow_receivers(cx);
         self.rearm(cx);
     }
 
-    fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        self.settle(what, cx);
+    fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+        self.settle(consumed, cx);
     }
 
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
@@ -213,14 +215,14 @@ impl Protocol for FlowControl {
                 if dest.is_some() == (self.pool == Pool::Unicast) =>
             {
                 let class = if *oob { Class::Oob } else { Class::Regular };
-                reply.send(self.room(*dest, class, *bytes as u64, group.local))
+                reply.send(self.capacity(*dest, class, *bytes as u64, group.local))
             }
             Query::Unsent(reply) if self.waiting_messages > 0 => {
                 let by = self.all_blockers(group.local).collect();
                 reply.send(Outstanding { count: self.waiting_messages, by })
             }
             Query::Queued(filter, reply) => {
-                filter.answer(reply, self.lines.get(&filter.dest)?.all().map(|w| &w.msg))
+                filter.answer(reply, self.queues.get(&filter.dest)?.all().map(|w| &w.msg))
             }
             Query::Credits(pool, reply) if *pool == self.pool => {
                 let one = |(m, a): (&Uuid, &Account)| self.gauge(*m, a, group.local);
@@ -255,7 +257,8 @@ impl Protocol for FlowControl {
 }
 
 impl FlowControl {
-    /// With this configuration: of MFC or of UFC.
+    /// Creates MFC from an [`MfcConfig`](super::MfcConfig), or UFC from a
+    /// [`UfcConfig`](super::UfcConfig).
     #[must_use]
     pub fn new(config: impl Into<FlowSettings>) -> Self {
         let settings = config.into();
@@ -268,18 +271,18 @@ impl FlowControl {
             id,
             settings,
             accounts: BTreeMap::new(),
-            lines: BTreeMap::new(),
+            queues: BTreeMap::new(),
             waiting_bytes: 0,
             waiting_messages: 0,
             epoch: 0,
             window_full: false,
             refused: RefusedWhole::default(),
-            debtors: SlowReceivers::new(&settings),
+            slow_receivers: SlowReceivers::new(&settings),
             counters: Counters::default(),
         }
     }
 
-    /// Whether flow control of any pool leaves this message alone.
+    /// Returns whether the message bypasses flow control in both pools.
     pub(super) fn is_exempt(msg: &Message) -> bool {
         msg.has(Flags::NO_FC)
             || msg.headers.get(ProtId::MFC).is_some()
@@ -288,11 +291,11 @@ impl FlowControl {
 
     fn enqueue(&mut self, dest: Option<Uuid>, class: Class, msg: Message, cx: &mut Cx<'_>) {
         let length = msg.length() as u64;
-        let patience = self.settings.max_block_time;
-        let line = self.lines.entry(dest).or_default();
-        let begins = line.is_empty();
-        let is_head = line.head(class).is_none();
-        line.push(class, msg, length, cx.now, patience);
+        let block_time = self.settings.max_block_time;
+        let queue = self.queues.entry(dest).or_default();
+        let begins = queue.is_empty();
+        let is_head = queue.head(class).is_none();
+        queue.push(class, msg, length, cx.now, block_time);
         self.waiting_bytes += length;
         self.waiting_messages += 1;
         if begins {
@@ -301,15 +304,15 @@ impl FlowControl {
             let local = cx.local();
             cx.trace(|| Trace::Blocked { pool, by: self.blockers(dest, local) });
         }
-        // Behind a head nothing changes for anybody.
+        // A message behind a head changes neither releases nor requests.
         if is_head {
             self.pump(dest, cx);
         }
     }
 
-    /// Lets go what there is credit for, and asks for what is missing.
+    /// Sends the queued messages that have credit, and requests the missing credit.
     pub(super) fn pump(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
-        while self.lines.contains_key(&dest) {
+        while self.queues.contains_key(&dest) {
             self.release(dest, cx);
             if !self.ask(dest, None, cx) {
                 break;
@@ -319,8 +322,8 @@ impl FlowControl {
     }
 
     pub(super) fn pump_all(&mut self, cx: &mut Cx<'_>) {
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
+        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
+        for dest in queues {
             self.pump(dest, cx);
         }
     }
@@ -329,29 +332,29 @@ impl FlowControl {
         let was_full = self.is_full();
         let local = cx.local();
         let mut moved = false;
-        let Some(mut line) = self.lines.remove(&dest) else { return };
-        while let Some(class) = line.next(|w| self.fits(dest, loops_back(w), w.length, cx)) {
-            let Some(w) = line.take(class, cx.now, self.settings.max_block_time) else { break };
+        let Some(mut queue) = self.queues.remove(&dest) else { return };
+        while let Some(class) = queue.next(|w| self.fits(dest, loops_back(w), w.length, cx)) {
+            let Some(w) = queue.take(class, cx.now, self.settings.max_block_time) else { break };
             self.spend(dest, loops_back(&w), w.length, local);
             trace_admitted(&w.msg, cx);
             self.forget(&w);
             cx.send_down(w.msg);
             moved = true;
         }
-        self.put_back(dest, line, cx);
+        self.put_back(dest, queue, cx);
         if was_full && moved {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 
-    /// Keeps the line if anything waits in it, else its blocking is over.
-    pub(super) fn put_back(&mut self, dest: Option<Uuid>, line: SendQueue, cx: &mut Cx<'_>) {
-        if line.is_empty() {
-            self.counters.blocked_time += cx.now.since(line.blocked_since);
+    /// Reinserts a queue that is not empty; otherwise records the end of its blocking.
+    pub(super) fn put_back(&mut self, dest: Option<Uuid>, queue: SendQueue, cx: &mut Cx<'_>) {
+        if queue.is_empty() {
+            self.counters.blocked_time += cx.now.since(queue.blocked_since);
             let pool = self.pool;
             cx.trace(|| Trace::Unblocked { pool });
         } else {
-            self.lines.insert(dest, line);
+            self.queues.insert(dest, queue);
         }
     }
 
@@ -365,7 +368,7 @@ impl FlowControl {
             || self.waiting_messages >= self.settings.max_blocked_messages
     }
 
-    /// The accounts that a message to `dest` is charged to.
+    /// Returns the accounts that a message to `dest` is charged to.
     pub(super) fn targets(
         &self,
         dest: Option<Uuid>,
@@ -379,20 +382,25 @@ impl FlowControl {
     }
 
     fn fits(&self, dest: Option<Uuid>, loops: bool, length: u64, cx: &Cx<'_>) -> bool {
-        let stands_still = self.window_full && dest.is_none();
+        let paused = self.window_full && dest.is_none();
         let has_credit = |(_, a): (_, &Account)| a.out.balance() >= a.cost(length);
-        !stands_still && self.targets(dest, loops, cx.local()).all(has_credit)
+        !paused && self.targets(dest, loops, cx.local()).all(has_credit)
     }
 
-    /// If the line stands still for stability, those are limiting it too.
-    pub(super) fn add_who_holds_back(&self, dest: Option<Uuid>, by: &mut Vec<Uuid>, cx: &Cx<'_>) {
+    /// Adds the members that delay stability to `by`, if the full send window pauses the queue.
+    pub(super) fn add_stability_blockers(
+        &self,
+        dest: Option<Uuid>,
+        by: &mut Vec<Uuid>,
+        cx: &Cx<'_>,
+    ) {
         if self.window_full && dest.is_none() {
-            let more = who_holds_back(cx);
+            let more = stability_blockers(cx);
             by.extend(more.into_iter().filter(|m| !by.contains(m)).collect::<Vec<_>>());
         }
     }
 
-    /// Who has too little credit for us to send this many bytes.
+    /// Returns the members whose credit does not cover a message of `length` bytes.
     pub(super) fn limiters(
         &self,
         dest: Option<Uuid>,
@@ -421,21 +429,21 @@ impl FlowControl {
         }
     }
 
-    /// What the waiting heads cost at the account of `m`.
+    /// Returns the cost of the queue heads on the account of `m`.
     pub(super) fn heads_cost(&self, dest: Option<Uuid>, m: Uuid, a: &Account, local: Uuid) -> u64 {
-        let Some(line) = self.lines.get(&dest) else { return 0 };
-        line.heads().filter(|w| loops_back(w) || m != local).map(|w| a.cost(w.length)).sum()
+        let Some(queue) = self.queues.get(&dest) else { return 0 };
+        queue.heads().filter(|w| loops_back(w) || m != local).map(|w| a.cost(w.length)).sum()
     }
 
-    /// The line that messages for `m` wait in.
-    pub(super) fn line_of(&self, m: Uuid) -> Option<Uuid> {
+    /// Returns the key of the queue that holds messages for `m`.
+    pub(super) fn queue_of(&self, m: Uuid) -> Option<Uuid> {
         match self.pool {
             Pool::Unicast => Some(m),
             Pool::Multicast | Pool::Exempt | Pool::Ordered => None,
         }
     }
 
-    /// Who holds this line up: members whose shown credit is below 0.
+    /// Returns the members that block this queue: their credit does not cover its heads.
     pub(super) fn blockers(&self, dest: Option<Uuid>, local: Uuid) -> Vec<Uuid> {
         self.targets(dest, true, local)
             .filter(|(m, a)| a.out.balance() < self.heads_cost(dest, *m, a, local))
@@ -443,21 +451,23 @@ impl FlowControl {
             .collect()
     }
 
-    /// Who holds any line up.
+    /// Returns the members that block any queue.
     pub(super) fn all_blockers(&self, local: Uuid) -> impl Iterator<Item = Uuid> {
-        self.lines.keys().flat_map(move |dest| self.blockers(*dest, local))
+        self.queues.keys().flat_map(move |dest| self.blockers(*dest, local))
     }
 
-    /// Asks those who hold this line up: all of them if a head of the class `due` has blocked long
-    /// enough, else those that cannot know. Answers whether we granted ourselves something.
+    /// Requests credit from the members that block this queue: from all of them if the head of
+    /// class `due` has waited for `max_block_time`, otherwise only from those that cannot know of
+    /// the wait. Returns whether this member granted credit to itself.
     fn ask(&mut self, dest: Option<Uuid>, due: Option<Class>, cx: &mut Cx<'_>) -> bool {
         let local = cx.local();
-        // What was admitted has not left, and a request would look as if it had been lost.
+        // Admitted multicasts have not been sent yet, so a request would look like proof of lost
+        // credit.
         if dest.is_none() && multicasts_wait(cx) {
             return false;
         }
         let mut granted_to_self = false;
-        let mut owing = Vec::new();
+        let mut overdue = Vec::new();
         for m in self.blockers(dest, local) {
             let Some(a) = self.accounts.get(&m) else { continue };
             let need = self.heads_cost(dest, m, a, local);
@@ -465,68 +475,69 @@ impl FlowControl {
             let terms = self.settings.terms;
             let Some(a) = self.accounts.get_mut(&m) else { continue };
             let Some(bytes) = a.out.request(need, due.is_some(), claim, &terms) else {
-                if claim.is_some() && cx.armed(LOOK).is_none() {
-                    cx.arm(LOOK, cx.now + LOOK_AGAIN);
+                if claim.is_some() && cx.armed(RECHECK_CLAIM).is_none() {
+                    cx.arm(RECHECK_CLAIM, cx.now + CLAIM_INTERVAL);
                 }
                 continue;
             };
             granted_to_self |= self.request_credit(m, bytes, cx);
             if m != local {
-                owing.push(m);
+                overdue.push(m);
             }
         }
-        // A member that lacks our last messages, and does not know, would take the request for the
-        // proof of a lost grant.
-        if dest.is_none() && !owing.is_empty() {
-            self.remind(owing, cx);
+        // A member that has unknowingly missed the last multicasts would take the request as proof
+        // of a lost grant.
+        if dest.is_none() && !overdue.is_empty() {
+            self.remind(overdue, cx);
         }
         granted_to_self
     }
 
-    /// Tells the application who holds up the heads that have waited long enough, once each.
+    /// Emits `Blocked` once for each head that has waited for [`REPORT_AFTER`].
     fn report(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let mut by = self.blockers(dest, cx.local());
-        self.add_who_holds_back(dest, &mut by, cx);
-        let Some(line) = self.lines.get_mut(&dest) else { return };
+        self.add_stability_blockers(dest, &mut by, cx);
+        let Some(queue) = self.queues.get_mut(&dest) else { return };
         for class in Class::ALL {
-            let unowned_told = line.reported_unowned;
-            let Some(w) = line.head_mut(class) else { continue };
+            let unowned_reported = queue.reported_unowned;
+            let Some(w) = queue.head_mut(class) else { continue };
             if w.reported || w.head_since + REPORT_AFTER > cx.now {
                 continue;
             }
             w.reported = true;
             let (op, since) = (w.msg.token.as_ref().and_then(|t| t.op()), w.head_since);
             if op.is_none() {
-                line.reported_unowned = true;
+                queue.reported_unowned = true;
             }
-            if op.is_some() || !unowned_told {
+            if op.is_some() || !unowned_reported {
                 cx.notify_app(AppEvent::Blocked { op, by: by.clone(), since });
             }
         }
     }
 
     fn rearm(&mut self, cx: &mut Cx<'_>) {
-        self.watch_debtors(cx);
-        let due = |line: &SendQueue| {
-            let asks = Class::ALL.into_iter().filter_map(|c| line.ask_at(c));
-            let reports = line.heads().filter(|w| !w.reported).map(|w| w.head_since + REPORT_AFTER);
+        self.update_exclusion_deadlines(cx);
+        let due = |queue: &SendQueue| {
+            let asks = Class::ALL.into_iter().filter_map(|c| queue.ask_at(c));
+            let reports =
+                queue.heads().filter(|w| !w.reported).map(|w| w.head_since + REPORT_AFTER);
             asks.chain(reports).min()
         };
-        let excluded = self.debtors.as_ref().and_then(SlowReceivers::next);
-        match self.lines.values().filter_map(due).chain(excluded).min() {
+        let excluded = self.slow_receivers.as_ref().and_then(SlowReceivers::next);
+        match self.queues.values().filter_map(due).chain(excluded).min() {
             Some(at) if cx.armed(TICK) != Some(at) => cx.arm(TICK, at),
             Some(_) => {}
             None => cx.disarm(TICK),
         }
     }
 
-    /// Joiners get fresh accounts, leavers are forgotten. After a merge the account of a pair
-    /// begins anew unless the two were together in every merged view that contains either.
+    /// Opens accounts for joining members and closes those of departed members. After a merge, an
+    /// account is reset unless both members were together in every subgroup that contains either.
     fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         self.accounts.retain(|m, _| view.contains(*m) && view.together(local, *m));
         self.accounts.values_mut().for_each(Account::enter_view);
-        if let Some(d) = &mut self.debtors {
+        if let Some(d) = &mut self.slow_receivers {
             d.keep(|m| self.accounts.contains_key(m));
         }
         for m in view.members.iter().copied() {
@@ -538,9 +549,9 @@ impl FlowControl {
             }
         }
         let gone = |d: &Option<Uuid>| d.filter(|d| !view.contains(*d));
-        let gone: Vec<Uuid> = self.lines.keys().filter_map(gone).collect();
+        let gone: Vec<Uuid> = self.queues.keys().filter_map(gone).collect();
         for dest in gone {
-            self.refuse_line(Some(dest), &SendRefusal::NotMember(dest), cx);
+            self.refuse_queue(Some(dest), &SendRefusal::NotMember(dest), cx);
         }
         self.refuse_bound(cx);
         self.pump_all(cx);
@@ -559,32 +570,34 @@ fn trace_admitted(msg: &Message, cx: &mut Cx<'_>) {
     });
 }
 
-/// Whether the waiting message is charged to this member where it is a destination. Only a multicast
-/// can do without its own copy; a unicast to oneself comes back whatever its hints say.
+/// Returns whether the message is looped back, and so charged to this member if it is a target.
+/// Only a multicast can disable loopback; a unicast to this member ignores the hint.
 pub(super) fn loops_back(w: &Waiting) -> bool {
     !w.msg.is_multicast() || !w.msg.hints.contains(Hints::DONT_LOOPBACK)
 }
 
-// After a socket was overrun, each sender has credit for its share of it (decision 046).
-/// Who has sent nothing since the last time gets all its credit again.
+// After a socket overrun, each sender's credit is limited to its share of the buffer (decision
+// 046).
+/// Timer that restores the full credit of senders that were silent since the last review.
 pub(super) const REVIEW: TimerKey = TimerKey(4);
-const REVIEW_EVERY: Duration = Duration::from_millis(200);
-/// Everybody does so long after the last overrun.
-const LASTS: Duration = Duration::from_secs(10);
-/// No share is smaller: half of it is granted at a time, which is enough for any datagram.
-const LEAST: u64 = 2 << 16;
+const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
+/// The time after the last overrun at which all senders get their full credit back.
+const SHARE_DURATION: Duration = Duration::from_secs(10);
+/// The minimum share in bytes. Half of it is granted at a time, which covers any datagram.
+const MIN_SHARE: u64 = 2 << 16;
 
 impl FlowControl {
-    /// A socket that holds so many bytes was overrun. Own multicasts come to it too. Members of JGroups
-    /// keep all their credit: they would wait for `max_block_time` before they ask.
+    /// Divides an overrun socket buffer of `bytes` among all members, including this one, whose
+    /// multicasts arrive there too. JGroups members keep their full credit, because they would wait
+    /// for `max_block_time` before each request.
     pub(super) fn share_out(&mut self, bytes: u64, cx: &mut Cx<'_>) {
-        let share = (bytes / self.accounts.len().max(1) as u64).max(LEAST);
+        let share = (bytes / self.accounts.len().max(1) as u64).max(MIN_SHARE);
         for (_, a) in self
             .accounts
             .iter_mut()
             .filter(|(m, _)| **m != cx.local() && capabilities::is_rgroups(**m))
         {
-            a.inc.confine(share, cx.now + LASTS, &self.settings.terms);
+            a.inc.confine(share, cx.now + SHARE_DURATION, &self.settings.terms);
         }
         self.review_later(cx);
     }
@@ -604,21 +617,21 @@ impl FlowControl {
 
     fn review_later(&self, cx: &mut Cx<'_>) {
         if cx.armed(REVIEW).is_none() && self.accounts.values().any(|a| a.inc.is_confined()) {
-            cx.arm(REVIEW, cx.now + REVIEW_EVERY);
+            cx.arm(REVIEW, cx.now + REVIEW_INTERVAL);
         }
     }
 }
 
-// What leaves a line without being sent: for a view, or because its call has ended.
+// Removal of queued messages without sending them: at a view change, or when their operation ends.
 impl FlowControl {
-    /// What was to leave in the view before and has not may not wait any longer.
+    /// Refuses the queued messages that were valid only in the previous view.
     pub(super) fn refuse_bound(&mut self, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
-            let Some(mut line) = self.lines.remove(&dest) else { continue };
-            let taken = line.take_bound(cx.now, self.settings.max_block_time);
-            self.put_back(dest, line, cx);
+        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
+        for dest in queues {
+            let Some(mut queue) = self.queues.remove(&dest) else { continue };
+            let taken = queue.take_bound(cx.now, self.settings.max_block_time);
+            self.put_back(dest, queue, cx);
             for mut w in taken {
                 self.forget(&w);
                 cx.discard(&mut w.msg, SendRefusal::WouldBlock { by: Vec::new() });
@@ -629,15 +642,15 @@ impl FlowControl {
         }
     }
 
-    pub(super) fn refuse_line(&mut self, dest: Option<Uuid>, why: &SendRefusal, cx: &mut Cx<'_>) {
+    pub(super) fn refuse_queue(&mut self, dest: Option<Uuid>, why: &SendRefusal, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
-        let Some(mut line) = self.lines.remove(&dest) else { return };
-        let all: Vec<Waiting> = line.take_all().collect();
+        let Some(mut queue) = self.queues.remove(&dest) else { return };
+        let all: Vec<Waiting> = queue.take_all().collect();
         for mut w in all {
             self.forget(&w);
             cx.discard(&mut w.msg, why.clone());
         }
-        self.put_back(dest, line, cx);
+        self.put_back(dest, queue, cx);
         if was_full {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
@@ -645,13 +658,13 @@ impl FlowControl {
 
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
+        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
+        for dest in queues {
             let mut by = self.blockers(dest, cx.local());
-            self.add_who_holds_back(dest, &mut by, cx);
-            let Some(mut line) = self.lines.remove(&dest) else { continue };
-            let taken = line.withdraw(op, cx.now, self.settings.max_block_time);
-            self.put_back(dest, line, cx);
+            self.add_stability_blockers(dest, &mut by, cx);
+            let Some(mut queue) = self.queues.remove(&dest) else { continue };
+            let taken = queue.withdraw(op, cx.now, self.settings.max_block_time);
+            self.put_back(dest, queue, cx);
             let any = !taken.is_empty();
             for mut w in taken {
                 self.forget(&w);
@@ -668,9 +681,9 @@ impl FlowControl {
     }
 }
 
-// What the layer tells of itself: how much a line takes, how an account stands.
+// Replies to queries about queue capacity and account state.
 impl FlowControl {
-    pub(super) fn room(
+    pub(super) fn capacity(
         &self,
         dest: Option<Uuid>,
         class: Class,
@@ -678,16 +691,22 @@ impl FlowControl {
         local: Uuid,
     ) -> SendCapacity {
         let max = self.settings.max_blocked;
-        let line = self.lines.get(&dest);
-        let credit = self.targets(dest, true, local).map(|(_, a)| a.out.balance()).min();
-        let next = line.is_none_or(|l| l.is_open_to(class, length));
-        let lacking = self.limiters(dest, true, length, local);
-        let stands_still = self.window_full && dest.is_none();
-        let immediate = next && lacking.is_empty() && !stands_still;
+        let queue = self.queues.get(&dest);
+        let (mut credit, mut lacking) = (u64::MAX, Vec::new());
+        self.targets(dest, true, local).for_each(|(member, account)| {
+            let balance = account.out.balance();
+            credit = credit.min(balance);
+            if balance < account.cost(length) {
+                lacking.push(member);
+            }
+        });
+        let next = queue.is_none_or(|l| l.is_open_to(class, length));
+        let paused = self.window_full && dest.is_none();
+        let immediate = next && lacking.is_empty() && !paused;
         SendCapacity {
-            line_open: line.is_none() || !self.is_full(),
+            queue_open: queue.is_none() || !self.is_full(),
             immediate,
-            credit: if next { credit.unwrap_or(u64::MAX) } else { 0 },
+            credit: if next { credit } else { 0 },
             free_bytes: max.saturating_sub(self.waiting_bytes),
             free_messages: self.settings.max_blocked_messages.saturating_sub(self.waiting_messages),
             limited_by: match (immediate, next) {
@@ -699,8 +718,8 @@ impl FlowControl {
     }
 
     pub(super) fn gauge(&self, peer: Uuid, a: &Account, local: Uuid) -> CreditAccount {
-        let dest = self.line_of(peer);
-        let waiting = self.lines.get(&dest).into_iter().flat_map(SendQueue::all);
+        let dest = self.queue_of(peer);
+        let waiting = self.queues.get(&dest).into_iter().flat_map(SendQueue::all);
         let waiting = waiting.filter(|w| loops_back(w) || peer != local);
         let heads = self.heads_cost(dest, peer, a, local);
         CreditAccount {

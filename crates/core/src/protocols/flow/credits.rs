@@ -1,50 +1,50 @@
-//! The two halves of a credit account with one peer in one pool (DECISIONS 13, 14, 16).
+//! The send and receive sides of a credit account with one peer in one pool.
 //!
-//! At every instant, `balance` here and what is in flight, unconsumed and ungranted there add up to
-//! the maximum (plus what was granted ahead as overdraft). Nothing in this file sends anything: the
-//! methods say how much to ask for or to grant, and the layer does it.
+//! Invariant: the sender's `balance`, the bytes in flight, and the receiver's unconsumed and
+//! ungranted bytes add up to the maximum credit plus the overdraft. This module sends nothing: its
+//! methods return the amount to request or grant, and the layer sends the message (decision 008).
 
 use crate::Time;
 use core::time::Duration;
 
-/// What a message costs at least between two members of this toolkit, in bytes: a flood of empty
-/// messages is bounded too. Towards a Java member the payload length is the cost.
+/// Minimum cost of a message between two rgroups members, in bytes, so that a flood of empty
+/// messages is bounded too. With a JGroups member, the cost is the payload length.
 pub(super) const COST_FLOOR: u64 = 128;
 
-/// The numbers that one layer's accounts share.
+/// The parameters that all accounts of a layer share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Terms {
-    /// Credit of a fresh account.
+    /// Credit of a new account, in bytes.
     pub(super) max: u64,
-    /// Credit left at the sender at which a receiver grants again.
+    /// The sender's remaining credit, in bytes, at which a receiver grants again.
     pub(super) min: u64,
-    /// Requests are answered as JGroups does: unconditionally.
+    /// Whether credit requests are granted unconditionally, as in JGroups.
     pub(super) lenient: bool,
 }
 
 impl Terms {
-    /// Consumed bytes at which a receiver grants of its own accord.
+    /// Returns the number of consumed bytes at which a receiver grants without a request.
     fn threshold(&self) -> u64 {
         self.max.saturating_sub(self.min).max(1)
     }
 }
 
-/// Both halves of the account with one peer.
+/// Both sides of the account with one peer.
 #[derive(Debug)]
 pub(super) struct Account {
-    /// Which incarnation; receipts of an earlier one return nothing.
+    /// The incarnation of the account. Receipts of an earlier one return no credit.
     pub(super) epoch: u32,
     floor: u64,
-    /// What we may send to the peer.
+    /// The send side.
     pub(super) out: Outgoing,
-    /// What we received from the peer.
+    /// The receive side.
     pub(super) inc: Incoming,
-    /// Whether the peer has our requests.
+    /// Whether the peer has acknowledged this member's credit requests.
     pub(super) requests: Transit,
 }
 
 impl Account {
-    /// A fresh account; `floored`: both ends are members of this toolkit.
+    /// Creates an account with full credit. `floored` is true if both ends are rgroups members.
     pub(super) fn new(terms: &Terms, epoch: u32, floored: bool) -> Self {
         Self {
             epoch,
@@ -55,7 +55,7 @@ impl Account {
                 charged: 0,
                 asked: 0,
                 eager: false,
-                blind: !floored,
+                grants_unconditionally: !floored,
             },
             inc: Incoming {
                 unconsumed: 0,
@@ -70,78 +70,80 @@ impl Account {
         }
     }
 
-    /// The account lives on in a new view: what requests have taught is forgotten.
+    /// Resets the state learned from requests when the account continues in a new view.
     pub(super) fn enter_view(&mut self) {
         self.out.eager = false;
         self.inc.learned = None;
     }
 
-    /// What a message with this much payload costs.
+    /// Returns the cost of a message with `length` bytes of payload.
     pub(super) fn cost(&self, length: u64) -> u64 {
         length.max(self.floor)
     }
 }
 
-/// The sender's half.
+/// The send side of an account.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     balance: u64,
-    /// All costs so far.
+    /// Total cost of all messages sent.
     charged: u64,
-    /// Asked for and not granted since; 0 when no request is open.
+    /// Bytes requested and not yet granted; 0 if no request is pending.
     asked: u64,
-    /// A request was answered in full: this peer grants too late for us by itself, so it is asked
-    /// as soon as we block.
+    /// Set once a request was granted in full. The peer's unprompted grants come too late for this
+    /// sender, so credit is requested as soon as a message blocks.
     eager: bool,
-    /// A Java peer: it grants whatever it is asked for, consumed or not.
-    blind: bool,
+    /// Set for a JGroups peer, which grants any requested amount regardless of consumption.
+    grants_unconditionally: bool,
 }
 
 impl Outgoing {
-    /// Granted and unused.
+    /// Returns the unused credit.
     pub(super) fn balance(&self) -> u64 {
         self.balance
     }
 
-    /// Uses credit for a message that leaves.
+    /// Charges an outgoing message. Panics if the balance is insufficient.
     pub(super) fn spend(&mut self, cost: u64) {
-        assert!(self.balance >= cost, "a message of cost {cost} left with {}", self.balance);
+        assert!(self.balance >= cost, "message cost {cost} exceeds the balance {}", self.balance);
         self.balance -= cost;
         self.charged += cost;
     }
 
-    /// Whether a request is open.
+    /// Returns whether a credit request is pending.
     pub(super) fn is_asked(&self) -> bool {
         self.asked > 0
     }
 
-    /// What messages have cost since the account began.
+    /// Returns the total cost of the messages sent since the account was opened.
     pub(super) fn charged(&self) -> u64 {
         self.charged
     }
 
-    /// Credit arrived. It never exceeds the maximum, however often it is granted.
+    /// Adds a grant. The balance is capped at the maximum, even if grants are duplicated.
     pub(super) fn credit(&mut self, amount: u64, terms: &Terms) {
         self.balance = self.balance.saturating_add(amount).min(terms.max);
         if self.asked > 0 {
             self.asked = self.asked.saturating_sub(amount);
             self.eager |= self.asked == 0;
-        } else if self.blind {
-            // It granted unasked, so its threshold is within our reach.
+        } else if self.grants_unconditionally {
+            // The grant was unprompted, so this sender can reach the peer's threshold.
             self.eager = false;
         }
     }
 
-    /// Whether the peer grants too late for us and would grant blindly: it is asked for no more
-    /// than it has taken for certain.
+    /// Returns whether the peer grants too late and would grant any request. Such a peer is asked
+    /// for no more than it has certainly received.
     pub(super) fn needs_claim(&self) -> bool {
-        self.blind && self.eager && self.asked == 0
+        self.grants_unconditionally && self.eager && self.asked == 0
     }
 
-    /// How much to ask for now, when the waiting heads cost `need`. `due`: the blocking time is
-    /// over. Before that a request leaves only if the peer cannot know that we wait: credit is
-    /// left, so its threshold was not reached; or it proved to grant too late before. `claim`: if
-    /// [`Outgoing::needs_claim`], what the peer has taken and not granted.
+    /// Returns the amount to request now, if any, when the queue heads cost `need`.
+    ///
+    /// `due` means that `max_block_time` has elapsed. Before that, a request is sent only if the
+    /// peer cannot know that this sender is blocked: either the remaining credit shows that its
+    /// threshold was not reached, or it has granted too late before. If [`Outgoing::needs_claim`],
+    /// `claim` is the amount that the peer has received and not granted back.
     pub(super) fn request(
         &mut self,
         need: u64,
@@ -149,98 +151,100 @@ impl Outgoing {
         claim: Option<u64>,
         terms: &Terms,
     ) -> Option<u64> {
-        let lacking = need.checked_sub(self.balance).filter(|n| *n > 0)?;
+        let shortfall = need.checked_sub(self.balance).filter(|n| *n > 0)?;
         let unnoticed = self.balance > terms.min;
-        let late = self.eager && claim.is_none_or(|taken| taken >= lacking);
+        let late = self.eager && claim.is_none_or(|taken| taken >= shortfall);
         let at_once = self.asked == 0 && (late || unnoticed);
         if !(due || at_once) {
             return None;
         }
-        self.asked = claim.unwrap_or(0).max(lacking);
+        self.asked = claim.unwrap_or(0).max(shortfall);
         Some(self.asked)
     }
 }
 
-/// The receiver's half.
+/// The receive side of an account.
 #[derive(Debug)]
 pub(super) struct Incoming {
     unconsumed: u64,
     ungranted: u64,
-    /// Granted although it was not consumed, not repaid yet.
+    /// Bytes granted ahead of consumption and not yet repaid.
     overdraft: u64,
     pending: Option<PendingRequest>,
-    /// A lower threshold that a request has taught.
+    /// A lower grant threshold, learned from a request.
     learned: Option<u64>,
     share: Option<Share>,
     last_grant: Option<Time>,
-    /// Whether the peer has what was granted.
+    /// Whether the peer has acknowledged this member's grants.
     pub(super) grants: Transit,
 }
 
-/// The part of a socket's buffer that one sender may fill (decision 046).
+/// The part of a socket buffer that one sender may fill (decision 046).
 #[derive(Clone, Copy, Debug)]
 struct Share {
     bytes: u64,
-    /// The rest of its credit. That stays here, unconsumed or ungranted, unless it is asked for.
+    /// The rest of the sender's credit. It stays at the receiver, unconsumed or ungranted, unless
+    /// the sender requests it.
     withheld: u64,
     until: Time,
-    /// Something has arrived since it was last looked at.
+    /// Whether a message has arrived since the last review.
     used: bool,
 }
 
-/// A credit request that is not answered in full.
+/// A credit request that has not been granted in full.
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
     remaining: u64,
-    /// Something was granted for it: the rest is granted in one piece.
-    answered: bool,
+    /// Whether a part was granted. The remainder is then granted at once.
+    partly_granted: bool,
     proof: Proof,
 }
 
-/// Whether a request proves that the account is out of step. It does if nothing was granted for
-/// [`QUIET`] before it and no grant is on its way to the peer (it does not cross a grant), and if
-/// nothing arrives for as long after it (it overtook nothing).
+/// Whether a request proves that the two sides of the account disagree.
+///
+/// It does if it did not cross a grant (none was sent in the preceding [`QUIET`] and none is in
+/// flight) and did not overtake data (nothing arrives in the following [`QUIET`]).
 #[derive(Clone, Copy, Debug)]
 enum Proof {
-    /// It proves nothing.
+    /// The request proves nothing.
     Nothing,
-    /// The peer has not acknowledged a grant; looked at again then.
-    GrantOnItsWay(Time),
-    /// It proves it at that time, if nothing arrives or is granted before.
+    /// The peer has not acknowledged a grant. The request is checked again at this time.
+    GrantInFlight(Time),
+    /// The request becomes proof at this time, unless data arrives or credit is granted first.
     At(Time),
 }
 
 /// The longest default interval between retransmission requests.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// How long a request waits to be looked at again.
+/// The interval at which an inconclusive request is checked again.
 const RECHECK: Duration = Duration::from_millis(500);
 
-/// The acknowledgement of grants, or of requests: a one-way cut holds them up for as long as it lasts.
-/// While a grant is on its way, the peer asks for what it has already.
+/// Tracks the acknowledgement of grants or of requests, which a one-way partition delays for as
+/// long as it lasts. While a grant is in flight, the peer requests credit that was already granted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Transit {
-    /// The peer has all of them.
+    /// The peer has acknowledged all of them.
     #[default]
     Arrived,
-    /// One left, with a number that is not known yet.
+    /// One was sent, and its seqno is not known yet.
     Unmarked,
-    /// They arrived when the peer acknowledged this number.
+    /// All have arrived once the peer acknowledges this seqno.
     Upto(i64),
 }
 
 impl Transit {
-    /// Looks at the connection to the peer, if there is one: the highest numbers that were
-    /// acknowledged and sent. Answers whether all arrived.
-    pub(super) fn look(&mut self, connection: Option<(i64, i64)>) -> bool {
+    /// Updates the state and returns whether all have arrived. `connection` holds the highest
+    /// acknowledged and the highest sent seqno of the connection to the peer, if there is one.
+    pub(super) fn poll(&mut self, connection: Option<(i64, i64)>) -> bool {
         *self = match (*self, connection) {
             (Transit::Unmarked, Some((_, sent))) => Transit::Upto(sent),
             (same, Some(_)) => same,
-            // Whatever was on its way is lost with the connection.
+            // Messages in flight are lost with the connection.
             (_, None) => Transit::Arrived,
         };
         if let (Transit::Upto(n), Some((acknowledged, sent))) = (*self, connection) {
-            // A connection that has not come so far is another one.
+            // If `sent < n`, the connection has been replaced.
             if acknowledged >= n || sent < n {
                 *self = Transit::Arrived;
             }
@@ -250,22 +254,22 @@ impl Transit {
 }
 
 impl Incoming {
-    /// Received, not yet consumed.
+    /// Returns the bytes received and not yet consumed.
     pub(super) fn unconsumed(&self) -> u64 {
         self.unconsumed
     }
 
-    /// Consumed, not yet granted back.
+    /// Returns the bytes consumed and not yet granted back.
     pub(super) fn ungranted(&self) -> u64 {
         self.ungranted
     }
 
-    /// Granted ahead of consumption and not repaid.
+    /// Returns the bytes granted ahead of consumption and not yet repaid.
     pub(super) fn overdraft(&self) -> u64 {
         self.overdraft
     }
 
-    /// A counted message arrived.
+    /// Records the arrival of a flow-controlled message.
     pub(super) fn arrived(&mut self, cost: u64) {
         self.unconsumed += cost;
         if let Some(share) = &mut self.share {
@@ -276,7 +280,7 @@ impl Incoming {
         }
     }
 
-    /// Bytes were consumed; the answer is what to grant now, if anything.
+    /// Records consumed bytes, and returns the amount to grant now, if any.
     pub(super) fn consumed(&mut self, bytes: u64, now: Time, terms: &Terms) -> Option<u64> {
         let bytes = bytes.min(self.unconsumed);
         self.unconsumed -= bytes;
@@ -284,7 +288,7 @@ impl Incoming {
         self.overdraft -= repaid;
         self.ungranted += bytes - repaid;
         let wanted = match self.pending {
-            Some(p) if p.answered => p.remaining.min(self.threshold(terms)),
+            Some(p) if p.partly_granted => p.remaining.min(self.threshold(terms)),
             Some(_) => 1,
             None if self.share.is_some() => return self.refill_share(now, terms),
             None => self.threshold(terms),
@@ -292,7 +296,7 @@ impl Incoming {
         (self.ungranted >= wanted).then(|| self.grant(0, now))
     }
 
-    /// Until then the peer is to have no more than so many bytes as credit and on their way.
+    /// Limits the peer's credit plus its data in flight to `bytes`, until `until`.
     pub(super) fn confine(&mut self, bytes: u64, until: Time, terms: &Terms) {
         let used = self.share.is_none_or(|s| s.used);
         self.share =
@@ -303,75 +307,76 @@ impl Incoming {
         self.share.is_some()
     }
 
-    /// Ends the confinement if it is over, or if the peer is silent: it may need more than its share and
-    /// not ask. The answer is what to grant now, if anything.
+    /// Lifts the limit if it has expired or the peer is silent, because the peer may need more than
+    /// its share without requesting it. Returns the amount to grant now, if any.
     pub(super) fn review_share(&mut self, now: Time, terms: &Terms) -> Option<u64> {
         self.share.take_if(|s| !core::mem::take(&mut s.used) || now >= s.until)?;
         self.consumed(0, now, terms)
     }
 
-    /// What to grant now that the socket has room again, if the peer is confined.
+    /// Returns the amount to grant to a confined peer now that data has left the socket buffer.
     pub(super) fn refill_share(&mut self, now: Time, terms: &Terms) -> Option<u64> {
         let wanted = (self.share?.bytes / 2).min(self.threshold(terms));
         (self.grantable() >= wanted).then(|| self.grant(0, now))
     }
 
-    /// How much of what is consumed may be granted. Who asks may have less credit than we think, or a
-    /// message that is larger than its share.
+    /// Returns how many of the consumed bytes may be granted. A request can exceed the share,
+    /// because the sender may have less credit than assumed here, or a message larger than its
+    /// share.
     fn grantable(&self) -> u64 {
         let Some(share) = self.share else { return self.ungranted };
-        let room =
+        let free =
             (self.unconsumed + self.ungranted).saturating_sub(self.overdraft + share.withheld);
         let asked = self.pending.map_or(0, |p| p.remaining.max(share.bytes / 2));
-        self.ungranted.min(room.max(asked))
+        self.ungranted.min(free.max(asked))
     }
 
-    /// The peer asked for `amount`; the answer is what to grant now, if anything.
+    /// Handles a request for `amount` bytes, and returns the amount to grant now, if any.
     pub(super) fn requested(&mut self, amount: u64, now: Time, terms: &Terms) -> Option<u64> {
         let amount = amount.min(terms.max);
         if terms.lenient {
             self.ungranted = self.ungranted.saturating_sub(amount);
             return Some(amount);
         }
-        let found = self.ungranted;
-        // Even all that is here would not have reached the threshold: the sender's maximum is
-        // smaller than ours, or its head is large. A lower threshold spares it the next request.
-        // If the threshold was within reach, the request only came early and teaches nothing.
-        if found > 0 && found + self.unconsumed < self.threshold(terms) {
-            self.learned = Some((found / 2).max(1));
+        let available = self.ungranted;
+        // Even all received data would not reach the threshold: the sender has a smaller maximum,
+        // or a large message at the head of its queue. A lower threshold saves it the next request.
+        // If the threshold was reachable, the request merely came early.
+        if available > 0 && available + self.unconsumed < self.threshold(terms) {
+            self.learned = Some((available / 2).max(1));
         }
         let crosses = self.last_grant.is_some_and(|at| now.since(at) < QUIET);
         let waits = self.pending.map(|p| p.proof);
         let proof = match (self.unconsumed == 0 && !crosses, self.grants, waits) {
             (false, _, _) => Proof::Nothing,
-            // Somebody who asks more often than that is not to wait for ever.
-            (true, _, Some(same @ (Proof::At(_) | Proof::GrantOnItsWay(_)))) => same,
+            // Keep the deadline, so that frequent requests do not postpone it indefinitely.
+            (true, _, Some(same @ (Proof::At(_) | Proof::GrantInFlight(_)))) => same,
             (true, Transit::Arrived, _) => Proof::At(now + QUIET),
-            (true, Transit::Unmarked | Transit::Upto(_), _) => Proof::GrantOnItsWay(now + RECHECK),
+            (true, Transit::Unmarked | Transit::Upto(_), _) => Proof::GrantInFlight(now + RECHECK),
         };
-        self.pending = Some(PendingRequest { remaining: amount, answered: false, proof });
-        (found > 0).then(|| self.grant(0, now))
+        self.pending = Some(PendingRequest { remaining: amount, partly_granted: false, proof });
+        (available > 0).then(|| self.grant(0, now))
     }
 
-    /// When an open request is to be looked at again.
+    /// Returns when the pending request must be checked again.
     pub(super) fn resync_at(&self) -> Option<Time> {
         match self.pending?.proof {
             Proof::Nothing => None,
-            Proof::GrantOnItsWay(at) | Proof::At(at) => Some(at),
+            Proof::GrantInFlight(at) | Proof::At(at) => Some(at),
         }
     }
 
-    /// The time came. Answers whether the open request proves that the account is out of step;
-    /// `gap`: something of the peer was sent before and is missing here.
+    /// Returns whether the pending request proves that the two sides disagree. Call it at
+    /// [`Incoming::resync_at`]. `gap` means that an earlier message of the peer is still missing.
     pub(super) fn proves(&mut self, gap: bool, now: Time) -> bool {
         let arrived = self.grants == Transit::Arrived;
         let Some(p) = &mut self.pending else { return false };
         let (proves, next) = match p.proof {
             Proof::Nothing => (false, Proof::Nothing),
-            Proof::GrantOnItsWay(_) | Proof::At(_) if !arrived => {
-                (false, Proof::GrantOnItsWay(now + RECHECK))
+            Proof::GrantInFlight(_) | Proof::At(_) if !arrived => {
+                (false, Proof::GrantInFlight(now + RECHECK))
             }
-            Proof::GrantOnItsWay(_) => (false, Proof::At(now + QUIET)),
+            Proof::GrantInFlight(_) => (false, Proof::At(now + QUIET)),
             Proof::At(_) if gap => (false, Proof::At(now + RECHECK)),
             proof @ Proof::At(_) => (true, proof),
         };
@@ -379,27 +384,30 @@ impl Incoming {
         proves
     }
 
-    /// Nothing of the peer is here or on its way, and still it lacks credit: what it asked for is
-    /// granted, because no memory is at stake. What was granted ahead is forgiven: it is less than
-    /// what was lost, or the peer would have had enough.
+    /// Grants the pending request of a peer that lacks credit although none of its data is buffered
+    /// here or in flight, so no memory is at risk. The overdraft is forgiven: it is less than the
+    /// lost credit, or the peer would have had enough.
     pub(super) fn resynchronise(&mut self, now: Time) -> Option<u64> {
         let remaining = self.pending?.remaining;
         self.overdraft = 0;
         Some(self.grant(remaining, now))
     }
 
-    /// A call of the own application waits: an open request is answered ahead.
+    /// Grants the pending request as overdraft. Used while a local operation is waiting.
     pub(super) fn overdraw_pending(&mut self, now: Time, terms: &Terms) -> Option<u64> {
         let remaining = self.pending?.remaining;
         let ahead = self.overdraw(remaining.saturating_sub(self.ungranted), terms);
         (self.ungranted + ahead > 0).then(|| self.grant(ahead, now))
     }
 
-    /// At most one further maximum per sender is granted ahead, and only for what is here: what is
-    /// on its way will be, and what the sender has too much it throws away and could never repay.
-    fn overdraw(&mut self, lacking: u64, terms: &Terms) -> u64 {
-        let here = self.unconsumed.saturating_sub(self.overdraft);
-        let ahead = lacking.min(here).min(terms.max.saturating_sub(self.overdraft));
+    /// Extends the overdraft by up to `shortfall` bytes, and returns the increase.
+    ///
+    /// The overdraft is limited to one maximum per sender, and to the data that has arrived. Data
+    /// in flight counts once it arrives; the sender would discard excess credit, which could then
+    /// never be repaid.
+    fn overdraw(&mut self, shortfall: u64, terms: &Terms) -> u64 {
+        let buffered = self.unconsumed.saturating_sub(self.overdraft);
+        let ahead = shortfall.min(buffered).min(terms.max.saturating_sub(self.overdraft));
         self.overdraft += ahead;
         ahead
     }
@@ -413,7 +421,7 @@ impl Incoming {
             let remaining = p.remaining.saturating_sub(amount);
             (remaining > 0).then_some(PendingRequest {
                 remaining,
-                answered: true,
+                partly_granted: true,
                 proof: Proof::Nothing,
             })
         });

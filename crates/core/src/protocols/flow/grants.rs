@@ -1,5 +1,5 @@
-//! The receiving half of flow control: what arrives is counted, what is consumed is granted, and
-//! requests are answered.
+//! The receive side of flow control: counts incoming messages, grants credit for consumed bytes,
+//! and handles credit requests.
 
 use super::control::{FlowControl, RESYNC};
 use super::credits::{Account, Transit};
@@ -21,7 +21,7 @@ impl FlowControl {
         }
     }
 
-    /// Every message that its sender was charged for gets a receipt.
+    /// Attaches a receipt to every message that its sender was charged for.
     fn count(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, now, pool) = (batch.src, cx.now, self.pool);
         let Some(account) = self.accounts.get_mut(&src) else { return };
@@ -32,7 +32,7 @@ impl FlowControl {
         for m in batch.messages_mut() {
             let length = m.wire.length() as u64;
             if m.has(Flags::NO_FC) || (has_controls && FlowControl::is_exempt(m)) {
-                // JGroups' UFC charges what its MFC sends above it.
+                // In JGroups, UFC charges the credit messages of the MFC above it.
                 let charged = !capabilities::is_rgroups(src) && !m.has(Flags::NO_FC);
                 if charged {
                     absorbed += length;
@@ -52,13 +52,14 @@ impl FlowControl {
             account.inc.arrived(absorbed);
             let grant = account.inc.consumed(absorbed, now, &self.settings.terms);
             if self.grant(src, grant, cx) {
-                self.pump(self.line_of(src), cx);
+                self.pump(self.queue_of(src), cx);
             }
         }
         self.counted(src, cx);
     }
 
-    /// Something of `src` has arrived, which may be a reason to grant before it is consumed.
+    /// Makes the grants that an arrival from `src` permits before consumption: a refill of its
+    /// share, or an overdraft.
     pub(super) fn counted(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         let account = self.accounts.get_mut(&src);
         let grant = account.and_then(|a| a.inc.refill_share(cx.now, &self.settings.terms));
@@ -68,21 +69,22 @@ impl FlowControl {
         }
     }
 
-    pub(super) fn settle(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        if what.pool != self.pool {
+    pub(super) fn settle(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+        if consumed.pool != self.pool {
             return;
         }
-        let Some(account) = self.accounts.get_mut(&what.from) else { return };
-        if account.epoch != what.epoch {
+        let Some(account) = self.accounts.get_mut(&consumed.from) else { return };
+        if account.epoch != consumed.epoch {
             return;
         }
-        let grant = account.inc.consumed(what.bytes, cx.now, &self.settings.terms);
-        if self.grant(what.from, grant, cx) {
-            self.pump(self.line_of(cx.local()), cx);
+        let grant = account.inc.consumed(consumed.bytes, cx.now, &self.settings.terms);
+        if self.grant(consumed.from, grant, cx) {
+            self.pump(self.queue_of(cx.local()), cx);
         }
     }
 
-    /// A call of the own application waits: open requests, also our own, are answered ahead.
+    /// Grants all pending requests, including this member's own, as overdraft. Called when a local
+    /// operation starts waiting.
     pub(super) fn overdraw_all(&mut self, cx: &mut Cx<'_>) {
         let members: Vec<Uuid> = self.accounts.keys().copied().collect();
         for m in members {
@@ -94,11 +96,11 @@ impl FlowControl {
         let Some(a) = self.accounts.get_mut(&m) else { return };
         let grant = a.inc.overdraw_pending(cx.now, &self.settings.terms);
         if self.grant(m, grant, cx) {
-            self.pump(self.line_of(m), cx);
+            self.pump(self.queue_of(m), cx);
         }
     }
 
-    /// Grants credit to `m`; true if that is this member, which takes it at once.
+    /// Grants credit to `m`. Returns true if `m` is this member, which is credited immediately.
     pub(super) fn grant(&mut self, m: Uuid, amount: Option<u64>, cx: &mut Cx<'_>) -> bool {
         let Some(bytes) = amount else { return false };
         let pool = self.pool;
@@ -126,14 +128,15 @@ impl FlowControl {
         if let Some(a) = self.accounts.get_mut(&from) {
             a.out.credit(bytes, &self.settings.terms);
         }
-        if let Some(d) = &mut self.debtors {
-            d.gave(from, cx.now);
+        if let Some(d) = &mut self.slow_receivers {
+            d.restart(from, cx.now);
         }
     }
 
-    /// What `m` has taken of us and not granted, if it needs to be known. A unicast is taken when it
-    /// is acknowledged. Multicasts are not acknowledged; how many may be open is limited by
-    /// stability (`FlowEvent::OwnWindow`), so there all that was sent counts.
+    /// Returns the bytes that `m` has received from this member and not granted back, if the
+    /// account needs that figure. A unicast counts once it is acknowledged. Multicasts are not
+    /// acknowledged, but stability bounds the outstanding ones (`FlowEvent::OwnWindow`), so all
+    /// that were sent count.
     pub(super) fn claim(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
         let a = self.accounts.get(&m).filter(|a| a.out.needs_claim())?;
         let used = self.settings.terms.max.saturating_sub(a.out.balance());
@@ -146,13 +149,13 @@ impl FlowControl {
         Some(used.saturating_sub(open))
     }
 
-    /// Asks `m` for credit; true if that is this member and it granted some.
+    /// Requests credit from `m`. Returns true if `m` is this member and granted some.
     pub(super) fn request_credit(&mut self, m: Uuid, bytes: u64, cx: &mut Cx<'_>) -> bool {
         let pool = self.pool;
         cx.trace(|| Trace::CreditAsked { of: m, pool, bytes });
         self.counters.requests_sent += 1;
         if m == cx.local() {
-            return self.answer_request(m, bytes, cx);
+            return self.handle_request(m, bytes, cx);
         }
         if let Some(a) = self.accounts.get_mut(&m) {
             a.requests = Transit::Unmarked;
@@ -161,9 +164,9 @@ impl FlowControl {
         false
     }
 
-    fn answer_request(&mut self, from: Uuid, bytes: u64, cx: &mut Cx<'_>) -> bool {
+    fn handle_request(&mut self, from: Uuid, bytes: u64, cx: &mut Cx<'_>) -> bool {
         let ahead = cx.group().calls_pending;
-        self.look_for_acknowledgement(from, cx);
+        self.poll_grants(from, cx);
         let Some(a) = self.accounts.get_mut(&from) else { return false };
         let terms = &self.settings.terms;
         let consumed = a.inc.requested(bytes, cx.now, terms);
@@ -173,7 +176,7 @@ impl FlowControl {
         self.grant(from, (total > 0).then_some(total), cx)
     }
 
-    /// An open request is looked at again when it has become proof of a lost grant.
+    /// Arms the timer for the time at which a pending request may prove a lost grant.
     fn await_resync(&mut self, from: Uuid, cx: &mut Cx<'_>) {
         let Some(at) = self.accounts.get(&from).and_then(|a| a.inc.resync_at()) else { return };
         if cx.armed(RESYNC).is_none_or(|armed| at < armed) {
@@ -186,7 +189,7 @@ impl FlowControl {
         let due: Vec<Uuid> =
             self.accounts.iter().filter(|(_, a)| due(a)).map(|(m, _)| *m).collect();
         for m in due {
-            self.look_for_acknowledgement(m, cx);
+            self.poll_grants(m, cx);
             let gap = self.may_arrive(m, cx);
             let Some(a) = self.accounts.get_mut(&m) else { continue };
             if !a.inc.proves(gap, cx.now) {
@@ -194,7 +197,7 @@ impl FlowControl {
             }
             let grant = a.inc.resynchronise(cx.now);
             if self.grant(m, grant, cx) {
-                self.pump(self.line_of(m), cx);
+                self.pump(self.queue_of(m), cx);
             }
         }
         let next = self.accounts.values().filter_map(|a| a.inc.resync_at()).min();
@@ -203,18 +206,18 @@ impl FlowControl {
         }
     }
 
-    /// Whether the grants to `m` that were on their way have arrived.
-    fn look_for_acknowledgement(&mut self, m: Uuid, cx: &Cx<'_>) {
+    /// Checks whether `m` has acknowledged the grants in flight.
+    fn poll_grants(&mut self, m: Uuid, cx: &Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
         if a.inc.grants == Transit::Arrived {
             return;
         }
-        a.inc.grants.look(connection(m, cx));
+        a.inc.grants.poll(connection(m, cx));
     }
 
-    /// Something of `from` is behind a gap. Fragments in reassembly are no reason to wait: those that
-    /// were not settled count as unconsumed, and a sender that lacks credit for the rest of a
-    /// message would wait for ever.
+    /// Returns whether messages of `from` are still held by a gap or a view change. Fragments in
+    /// reassembly are no reason to wait: unsettled ones count as unconsumed, and a sender that
+    /// lacks credit for the rest of a message would block indefinitely.
     fn may_arrive(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
             Pool::Multicast | Pool::Exempt | Pool::Ordered if multicasts_wait(cx) => return true,
@@ -224,7 +227,7 @@ impl FlowControl {
         windows(cx).any(|w| w.peer == from && w.kind == kind && w.known > w.delivered)
     }
 
-    /// Credit messages: a long, out of band and unbundled, never charged themselves.
+    /// Sends a credit message. Its body is a long; it is out of band, unbundled and never charged.
     fn send_control(&mut self, to: Uuid, kind: FcHeader, bytes: u64, cx: &mut Cx<'_>) {
         let amount = i64::try_from(bytes).unwrap_or(i64::MAX);
         let msg = wire::Message::unicast(to, Body::Long(amount))
@@ -257,23 +260,24 @@ impl FlowControl {
             match kind {
                 FcHeader::Replenish => {
                     self.credit(from, n.unsigned_abs(), cx);
-                    self.pump(self.line_of(from), cx);
+                    self.pump(self.queue_of(from), cx);
                 }
                 FcHeader::CreditRequest => {
                     self.counters.requests_received += 1;
-                    self.answer_request(from, n.unsigned_abs(), cx);
+                    self.handle_request(from, n.unsigned_abs(), cx);
                 }
             }
         }
     }
 }
 
-/// Whether admitted multicasts of this member, and those of others that are here, wait for a view.
+/// Returns whether this member's admitted multicasts, and those received from others, are held for
+/// a view change.
 pub(super) fn multicasts_wait(cx: &Cx<'_>) -> bool {
-    cx.ask_below(|reply| Query::MulticastsWait(reply)).unwrap_or(false)
+    cx.ask_below(|reply| Query::MulticastsBlocked(reply)).unwrap_or(false)
 }
 
-/// The highest numbers that were acknowledged and sent on the connection to `m`.
+/// Returns the highest acknowledged and the highest sent seqno of the connection to `m`.
 pub(super) fn connection(m: Uuid, cx: &Cx<'_>) -> Option<(i64, i64)> {
     let window = windows(cx).find(|w| w.peer == m && w.kind == WindowKind::UnicastSend);
     window.map(|w| (w.delivered, w.received))

@@ -1,9 +1,10 @@
-//! Flow control: a sender may only send what its receivers have room for.
+//! Credit-based flow control: a sender may send only as much as its receivers can buffer.
 //!
-//! MFC (multicasts) and UFC (unicasts) are one layer, [`FlowControl`], with different targets. A
-//! message costs its length at every target's account ([`credits`]); without credit it waits in a
-//! line ([`send_queue`]). Receivers grant what their application has consumed. Nothing here ever drops a
-//! message: what cannot be sent is refused before it has a sequence number.
+//! MFC (multicasts) and UFC (unicasts) are the same layer, [`FlowControl`], with different targets.
+//! A message is charged its length on the account of every target (`credits`). Without credit it
+//! waits in a queue (`send_queue`). Receivers grant credit for the bytes that their application has
+//! consumed. The layer never drops a message: one that cannot be sent is refused before it has a
+//! sequence number.
 
 mod control;
 mod credits;
@@ -24,13 +25,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use credits::Terms;
 
-/// How a receiver answers a credit request.
+/// How a receiver responds to a credit request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CreditRequests {
-    /// With what was consumed, at once or at the next consumed byte.
+    /// Grants only consumed bytes: immediately, or as soon as the next byte is consumed.
     #[default]
     Strict,
-    /// With what was asked for, as JGroups does: flow control becomes soft.
+    /// Grants the requested amount, as JGroups does. Credit is then a soft limit.
     Java,
 }
 
@@ -52,16 +53,16 @@ impl AttrValue for CreditRequests {
     }
 }
 
-/// What becomes of messages that wait for a member that gives no credit.
+/// The policy for messages that are blocked by a member that grants no credit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SlowMember {
-    /// They wait until it gives some, or leaves.
+    /// The messages wait until the member grants credit or leaves.
     #[default]
     Wait,
-    /// A call that waits for `slow_member_timeout` fails, and its message is not sent.
+    /// A send that has waited for `slow_member_timeout` fails, and its message is not sent.
     Fail,
-    /// The coordinator is asked to exclude a member for which messages waited, and that gave no
-    /// credit at all, for the whole of `slow_member_timeout`.
+    /// The coordinator is asked to exclude a member that has blocked messages for
+    /// `slow_member_timeout` without granting any credit.
     Exclude,
 }
 
@@ -85,7 +86,7 @@ impl AttrValue for SlowMember {
     }
 }
 
-/// What both protocols are configured with, after all precedence rules.
+/// The effective settings of MFC or UFC, after the precedence rules are applied.
 #[derive(Clone, Copy, Debug)]
 pub struct FlowSettings {
     pool: Pool,
@@ -97,7 +98,7 @@ pub struct FlowSettings {
     slow_timeout: Duration,
 }
 
-/// The threshold when neither `min_threshold` nor `min_credits` is given.
+/// The threshold if neither `min_threshold` nor `min_credits` is set.
 const DEFAULT_THRESHOLD: f64 = 0.2;
 const DEFAULT_BLOCK_TIME: Duration = Duration::from_secs(5);
 const DEFAULT_SLOW_TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,43 +108,46 @@ macro_rules! flow_config {
         crate::attributes! {
             #[doc = $doc]
             pub struct $name for $protocol {
-                /// Credit per sender and receiver. Bytes, default 5 MB (4 MB over UDP,
-                /// 2 MB over TCP). All members should have the
-                /// same value: a receiver may have to hold this much for every sender.
+                /// Credit per sender and receiver, in bytes. A receiver may have to buffer this
+                /// much for every sender. All members should use the same value. Default 5 MB (4 MB
+                /// in the UDP preset, 2 MB in the TCP preset).
                 max_credits: ByteSize = ByteSize(5_000_000),
-                /// The fraction of `max_credits` that is left to a sender when its receivers grant
-                /// credit again. Overrides `min_credits`. Default 0.2 when neither is given
-                /// (0.4 in the ready stacks).
+                /// The fraction of `max_credits` that a sender has left when its receivers grant
+                /// credit again. Overrides `min_credits`. Default 0.2 if neither is set (0.4 in the
+                /// presets).
                 min_threshold: Option<f64> = None,
-                /// As `min_threshold`, in bytes; has no effect when that is given. Default unset.
+                /// Like `min_threshold`, but in bytes. Ignored if `min_threshold` is set. Default
+                /// unset.
                 min_credits: Option<ByteSize> = None,
-                /// How long a sender blocks before it asks for credit, and between two requests.
-                /// Milliseconds, default 5 s.
+                /// Time for which a sender blocks before it requests credit, and the interval
+                /// between requests, in milliseconds. Default 5 s.
                 max_block_time: Duration = DEFAULT_BLOCK_TIME,
-                /// Another name of `max_block_time`, which wins when both are changed. Default unset.
+                /// Alias of `max_block_time`, which takes precedence if both are changed. Default
+                /// unset.
                 min_block_time: Option<Duration> = None,
-                /// How credit requests are answered: `strict` (default) grants what was consumed,
-                /// `java` what was asked for, so that memory at a slow receiver is not bounded.
+                /// How credit requests are handled: `strict` (default) grants the consumed bytes;
+                /// `java` grants the requested amount, which leaves memory at a slow receiver
+                /// unbounded.
                 credit_requests: CreditRequests = CreditRequests::Strict,
-                /// Payload bytes that may wait for credit inside the layer; more waits above it.
-                /// An empty line takes one message of any size. Bytes, default 2 MB.
+                /// Maximum payload bytes queued for credit in this layer; further messages wait
+                /// above it. An empty queue accepts one message of any size. Default 2 MB.
                 max_blocked: ByteSize = ByteSize(2_000_000),
-                /// Messages that may wait for credit inside the layer. Default 2000.
+                /// Maximum number of messages queued for credit in this layer. Default 2000.
                 max_blocked_messages: u64 = 2000,
-                /// What becomes of messages that wait for a member that gives no credit: they `wait`
-                /// (default), calls `fail` after `slow_member_timeout`, or the coordinator is asked
-                /// to `exclude` the member when it gave none for that long.
+                /// Policy for messages blocked by a member that grants no credit: `wait` (default),
+                /// `fail` the send after `slow_member_timeout`, or ask the coordinator to `exclude`
+                /// the member once it has granted nothing for that long.
                 slow_member: SlowMember = SlowMember::Wait,
-                /// The time of `slow_member`; where that is `exclude`, at least twice
-                /// `max_block_time`, so that the member was asked for credit before.
-                /// Milliseconds, default 30 s.
+                /// Timeout of `slow_member`, in milliseconds. With `exclude` it is raised to at
+                /// least twice `max_block_time`, so that the member is asked for credit first.
+                /// Default 30 s.
                 slow_member_timeout: Duration = DEFAULT_SLOW_TIMEOUT,
             }
         }
 
         impl $name {
-            /// The credit left to a sender at which receivers grant again, by the precedence of
-            /// `min_threshold` over `min_credits`. Bytes.
+            /// Returns the sender's remaining credit, in bytes, at which receivers grant again.
+            /// `min_threshold` takes precedence over `min_credits`.
             #[must_use]
             pub fn effective_min_credits(&self) -> u64 {
                 let max = self.max_credits.0;
@@ -155,7 +159,7 @@ macro_rules! flow_config {
                 }
             }
 
-            /// The blocking time, by whichever name it was given.
+            /// Returns the blocking time, from `max_block_time` or its alias `min_block_time`.
             #[must_use]
             pub fn effective_block_time(&self) -> Duration {
                 match self.min_block_time {
@@ -164,7 +168,7 @@ macro_rules! flow_config {
                 }
             }
 
-            /// The time of the policy for slow members, with its minimum.
+            /// Returns `slow_member_timeout`, raised to the minimum that the policy requires.
             #[must_use]
             pub fn effective_slow_timeout(&self) -> Duration {
                 match self.slow_member {
@@ -175,7 +179,7 @@ macro_rules! flow_config {
                 }
             }
 
-            /// Attributes that another one overrides, each in one sentence.
+            /// Returns one sentence for each attribute that another one overrides.
             #[must_use]
             pub fn overridden(&self) -> Vec<String> {
                 let mut out = Vec::new();
@@ -233,14 +237,14 @@ flow_config!(UfcConfig, "UFC", Unicast, "Flow control of unicasts (`UFC`).");
 pub(crate) struct RefusedWhole(Option<i64>);
 
 impl RefusedWhole {
-    /// Refuses a message, or its first fragment.
+    /// Refuses an unfragmented message or a first fragment.
     pub(crate) fn refuse(&mut self, msg: &mut Message, why: SendRefusal, cx: &mut Cx<'_>) {
         self.0 = fragment_of(msg).map(|(id, _)| id);
         cx.discard(msg, why);
     }
 
-    /// Whether `msg` is a later fragment of what was refused. It is discarded then.
-    pub(crate) fn takes_too(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
+    /// Discards `msg` and returns true if it is a later fragment of the refused message.
+    pub(crate) fn discard_if_refused(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
         let later = fragment_of(msg).filter(|(_, n)| *n > 0);
         if later.is_some_and(|(id, _)| self.0 == Some(id)) {
             cx.discard(msg, SendRefusal::Withdrawn);
@@ -251,7 +255,7 @@ impl RefusedWhole {
     }
 }
 
-/// The number of the message that `msg` is a fragment of, and which fragment it is.
+/// Returns the message id and the fragment index, if `msg` is a fragment.
 pub(crate) fn fragment_of(msg: &wire::Message) -> Option<(i64, i32)> {
     [ProtId::FRAG2, ProtId::FRAG3, ProtId::FRAG4].into_iter().find_map(|id| {
         match msg.headers.get(id)? {

@@ -1,4 +1,4 @@
-//! Rows of multicasts: charged, and counted, as a whole.
+//! Flow control for message runs, which are charged and counted as a unit.
 
 use super::RefusedWhole;
 use super::control::FlowControl;
@@ -9,27 +9,27 @@ use crate::wire::ProtId;
 use crate::{Cx, MessageRun, RunFlow, Trace};
 
 impl FlowControl {
-    /// A row is charged if there is credit for all of it, and nothing waits.
-    pub(super) fn charge_run(&mut self, row: &MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+    /// Charges a run if credit covers all of it and no multicast is queued; otherwise splits it.
+    pub(super) fn charge_run(&mut self, run: &MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         if self.accounts.is_empty() {
             return RunFlow::Pass;
         }
-        let enters = !self.lines.contains_key(&None) && !self.window_full;
-        // The two kinds of accounts there are, summed once.
-        let (bare, floored) = (row.cost(0), row.cost(COST_FLOOR));
+        let enters = !self.queues.contains_key(&None) && !self.window_full;
+        // Accounts differ only in their cost floor, so two sums cover all of them.
+        let (bare, floored) = (run.cost(0), run.cost(COST_FLOOR));
         let cost = |a: &Account| if a.cost(0) == 0 { bare } else { floored };
         let covers = |a: &Account| a.out.balance() >= cost(a);
         if !enters || !self.accounts.values().all(covers) {
             return RunFlow::Split;
         }
-        // No fragment is in a row.
+        // A run contains no fragments.
         self.refused = RefusedWhole::default();
         for a in self.accounts.values_mut() {
             let cost = cost(a);
             a.out.spend(cost);
         }
-        let header = (row.order == message_run::Order::Wrapped).then_some(ProtId::SEQUENCER);
-        cx.trace_all(row.payloads.iter().map(|payload| {
+        let header = (run.order == message_run::Order::Wrapped).then_some(ProtId::SEQUENCER);
+        cx.trace_all(run.payloads.iter().map(|payload| {
             Trace::Admitted(Admitted {
                 to: None,
                 loopback: true,
@@ -41,16 +41,16 @@ impl FlowControl {
         RunFlow::Pass
     }
 
-    /// The messages of a row share a receipt.
-    pub(super) fn count_run(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) {
-        let Some(account) = self.accounts.get_mut(&row.src) else { return };
+    /// Counts a received run. Its messages share one receipt.
+    pub(super) fn count_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) {
+        let Some(account) = self.accounts.get_mut(&run.src) else { return };
         let floor = account.cost(0);
-        account.inc.arrived(row.cost(floor));
-        row.account =
-            message_run::Account { pool: self.pool, epoch: account.epoch, floor, ..row.account };
-        let (from, pool) = (row.src, self.pool);
-        let lengths = row.payloads.iter().map(|payload| payload.len() as u64);
+        account.inc.arrived(run.cost(floor));
+        run.account =
+            message_run::Account { pool: self.pool, epoch: account.epoch, floor, ..run.account };
+        let (from, pool) = (run.src, self.pool);
+        let lengths = run.payloads.iter().map(|payload| payload.len() as u64);
         cx.trace_all(lengths.map(|bytes| Trace::Counted { from, pool, bytes }));
-        self.counted(row.src, cx);
+        self.counted(run.src, cx);
     }
 }

@@ -1,9 +1,9 @@
-//! A line: messages that wait for credit at the same targets, regular and out-of-band ones apart.
+//! The queue of messages that wait for credit from the same targets.
 //!
-//! Regular messages leave in order of submission, so do out-of-band ones. An out-of-band head may
-//! overtake a waiting regular head, but what overtakes it costs at most as much as that head itself;
-//! after that, heads leave in order of arrival (DECISIONS 13). Nothing overtakes a large head for
-//! ever, and an answer is not stuck behind bulk data.
+//! Regular and out-of-band messages are queued separately, each in submission order. Out-of-band
+//! messages may overtake a blocked regular head, up to a total cost equal to that of the head;
+//! after that, the heads are sent in order of arrival. A large head therefore cannot starve, and a
+//! reply is not stuck behind bulk data.
 
 use super::credits::COST_FLOOR;
 use super::fragment_of;
@@ -13,7 +13,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The two kinds of messages in a line.
+/// The two classes of messages in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     /// Ordered.
@@ -26,15 +26,15 @@ impl Class {
     pub(super) const ALL: [Class; 2] = [Class::Regular, Class::Oob];
 }
 
-/// A message that waits.
+/// A queued message.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) msg: Message,
-    /// Payload length.
+    /// Payload length in bytes.
     pub(super) length: u64,
-    /// Since when it is the head of its class; before that it waits for its turn, not for credit.
+    /// When the message became the head of its class. Only from then on does it wait for credit.
     pub(super) head_since: Time,
-    /// The application was told that it waits.
+    /// Whether the application was notified that the message is blocked.
     pub(super) reported: bool,
     arrival: u64,
 }
@@ -45,45 +45,44 @@ impl Waiting {
     }
 }
 
-/// One kind's queue.
+/// The queue of one class.
 #[derive(Debug, Default)]
 struct Queue {
     list: VecDeque<Waiting>,
-    /// When those who lack credit for the head are asked (again).
+    /// When credit for the head is next requested.
     ask_at: Time,
 }
 
 impl Queue {
-    /// Another message became the head, if any is left: its wait begins.
-    fn new_head(&mut self, now: Time, patience: Duration) {
-        self.ask_at = now + patience;
+    /// Starts the wait of the new head, if there is one.
+    fn new_head(&mut self, now: Time, block_time: Duration) {
+        self.ask_at = now + block_time;
         if let Some(head) = self.list.front_mut() {
             head.head_since = now;
         }
     }
 }
 
-/// What waits for the same targets.
+/// The messages that wait for the same targets.
 #[derive(Debug, Default)]
 pub(super) struct SendQueue {
     regular: Queue,
     oob: Queue,
-    /// Cost of what overtook the present regular head.
+    /// Total cost of the messages that overtook the current regular head.
     overtaken: u64,
     arrivals: u64,
-    /// When the line began to wait; meaningless while it is empty.
+    /// When the queue became blocked; meaningless while it is empty.
     pub(super) blocked_since: Time,
-    /// The application was told once in this blocking of a message that nobody waits for.
+    /// Whether a message without an operation was reported. That happens once per blocking.
     pub(super) reported_unowned: bool,
 }
 
 impl SendQueue {
-    /// Whether nothing waits.
     pub(super) fn is_empty(&self) -> bool {
         self.regular.list.is_empty() && self.oob.list.is_empty()
     }
 
-    /// Whether a message of this class and length would be the next to leave, were it here.
+    /// Returns whether a new message of this class and length would be the next to be sent.
     pub(super) fn is_open_to(&self, class: Class, length: u64) -> bool {
         match class {
             Class::Regular => self.is_empty(),
@@ -95,19 +94,19 @@ impl SendQueue {
         self.head(Class::Regular).is_none_or(|r| self.overtaken + weight <= r.weight())
     }
 
-    /// A message that never waited has left past the regular head.
+    /// Records that a message overtook the regular head without being queued.
     pub(super) fn note_overtaking(&mut self, length: u64) {
         self.overtaken += length.max(COST_FLOOR);
     }
 
-    /// Appends a message. `patience`: how long its head may block before credit is asked for.
+    /// Appends a message. `block_time` is how long a head may block before credit is requested.
     pub(super) fn push(
         &mut self,
         class: Class,
         msg: Message,
         length: u64,
         now: Time,
-        patience: Duration,
+        block_time: Duration,
     ) {
         if self.is_empty() {
             self.blocked_since = now;
@@ -118,31 +117,30 @@ impl SendQueue {
         let queue = self.queue_mut(class);
         queue.list.push_back(Waiting { msg, length, head_since: now, reported: false, arrival });
         if queue.list.len() == 1 {
-            queue.new_head(now, patience);
+            queue.new_head(now, block_time);
         }
     }
 
-    /// The first of a class.
+    /// Returns the first message of a class.
     pub(super) fn head(&self, class: Class) -> Option<&Waiting> {
         self.queue(class).list.front()
     }
 
-    /// The first of a class, to be marked.
     pub(super) fn head_mut(&mut self, class: Class) -> Option<&mut Waiting> {
         self.queue_mut(class).list.front_mut()
     }
 
-    /// The payload lengths of the waiting heads.
+    /// Returns the first message of each class.
     pub(super) fn heads(&self) -> impl Iterator<Item = &Waiting> {
         Class::ALL.into_iter().filter_map(|c| self.head(c))
     }
 
-    /// Everything that waits.
+    /// Returns all queued messages.
     pub(super) fn all(&self) -> impl Iterator<Item = &Waiting> {
         self.regular.list.iter().chain(&self.oob.list)
     }
 
-    /// Which head leaves next, if `fits` says that there is credit for it.
+    /// Returns the class whose head is sent next, if `fits` finds credit for it.
     pub(super) fn next(&self, fits: impl Fn(&Waiting) -> bool) -> Option<Class> {
         let (regular, oob) = (self.head(Class::Regular), self.head(Class::Oob));
         let oob_is_older = match (regular, oob) {
@@ -160,15 +158,20 @@ impl SendQueue {
         regular.filter(|r| fits(r)).map(|_| Class::Regular)
     }
 
-    /// Takes the head of a class out; the next one's patience begins.
-    pub(super) fn take(&mut self, class: Class, now: Time, patience: Duration) -> Option<Waiting> {
+    /// Removes the head of a class, and starts the wait of the next message.
+    pub(super) fn take(
+        &mut self,
+        class: Class,
+        now: Time,
+        block_time: Duration,
+    ) -> Option<Waiting> {
         let overtakes = match (class, self.head(Class::Regular), self.head(Class::Oob)) {
             (Class::Oob, Some(r), Some(o)) => r.arrival < o.arrival,
             (Class::Oob, _, _) | (Class::Regular, _, _) => false,
         };
         let queue = self.queue_mut(class);
         let taken = queue.list.pop_front()?;
-        queue.new_head(now, patience);
+        queue.new_head(now, block_time);
         match class {
             Class::Regular => self.overtaken = 0,
             Class::Oob if overtakes => self.overtaken += taken.weight(),
@@ -177,31 +180,31 @@ impl SendQueue {
         Some(taken)
     }
 
-    /// When credit for the head of a class is asked for.
+    /// Returns when credit for the head of a class is next requested.
     pub(super) fn ask_at(&self, class: Class) -> Option<Time> {
         self.head(class).map(|_| self.queue(class).ask_at)
     }
 
-    /// Credit was asked for: the next time is one patience later.
-    pub(super) fn asked(&mut self, class: Class, patience: Duration) {
-        self.queue_mut(class).ask_at += patience;
+    /// Schedules the next credit request `block_time` after the last one.
+    pub(super) fn asked(&mut self, class: Class, block_time: Duration) {
+        self.queue_mut(class).ask_at += block_time;
     }
 
-    /// Takes back what the call `op` sent and what belongs to it: a message whose first fragment
-    /// still waits is withdrawn whole.
-    pub(super) fn withdraw(&mut self, op: OpId, now: Time, patience: Duration) -> Vec<Waiting> {
+    /// Removes the message of operation `op`. If its first fragment is still queued, all its
+    /// fragments are removed.
+    pub(super) fn withdraw(&mut self, op: OpId, now: Time, block_time: Duration) -> Vec<Waiting> {
         let mut out = Vec::new();
         for class in Class::ALL {
             let queue = self.queue_mut(class);
-            let of_call = |w: &Waiting| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
-            let Some(first) = queue.list.iter().position(of_call) else { continue };
+            let of_op = |w: &Waiting| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
+            let Some(first) = queue.list.iter().position(of_op) else { continue };
             let group = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
             let whole = group(&queue.list[first]);
             let rest = queue.list.iter().skip(first + 1);
             let siblings = rest.take_while(|w| whole.is_some() && group(w) == whole).count();
             out.extend(queue.list.drain(first..=first + siblings));
             if first == 0 {
-                queue.new_head(now, patience);
+                queue.new_head(now, block_time);
                 if class == Class::Regular {
                     self.overtaken = 0;
                 }
@@ -210,8 +213,8 @@ impl SendQueue {
         out
     }
 
-    /// Takes out what is of no use in another view.
-    pub(super) fn take_bound(&mut self, now: Time, patience: Duration) -> Vec<Waiting> {
+    /// Removes the messages that are valid only in the current view.
+    pub(super) fn take_bound(&mut self, now: Time, block_time: Duration) -> Vec<Waiting> {
         let bound = |w: &Waiting| w.msg.hints.contains(Hints::IN_THIS_VIEW);
         let mut out = Vec::new();
         for class in Class::ALL {
@@ -220,7 +223,7 @@ impl SendQueue {
             let (gone, stays) = core::mem::take(&mut queue.list).into_iter().partition(bound);
             queue.list = stays;
             if head_goes {
-                queue.new_head(now, patience);
+                queue.new_head(now, block_time);
                 if class == Class::Regular {
                     self.overtaken = 0;
                 }
@@ -230,7 +233,7 @@ impl SendQueue {
         out
     }
 
-    /// Takes everything out.
+    /// Removes all messages.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Waiting> + '_ {
         self.overtaken = 0;
         self.regular.list.drain(..).chain(self.oob.list.drain(..))

@@ -1,9 +1,9 @@
-//! Members that messages wait for: they are reminded of what they may miss, and those that give no
-//! credit at all may be excluded (`slow_member="exclude"`).
+//! Handles members that block messages: reminds them of multicasts that they may have missed, and
+//! excludes those that grant no credit at all (`slow_member="exclude"`).
 //!
-//! A slow member gives credit now and then, however little, and each time its time begins anew. One
-//! that gave none for the whole time is as good as gone for those who send to it, although it may
-//! answer every question of failure detection: the coordinator is asked to go on without it.
+//! Every grant, however small, restarts a member's timeout. A member that grants nothing for the
+//! whole timeout is effectively dead to its senders, even if it responds to failure detection, so
+//! the coordinator is asked to exclude it.
 
 use super::control::FlowControl;
 use super::credits::Transit;
@@ -14,46 +14,46 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Who is to be excluded when.
+/// The exclusion deadlines of the members that block messages.
 #[derive(Debug)]
 pub(super) struct SlowReceivers {
-    patience: Duration,
-    /// The request is repeated after this: who was coordinator may be gone.
-    again: Duration,
+    timeout: Duration,
+    /// The interval at which an exclusion request is repeated, because the coordinator may be gone.
+    retry_interval: Duration,
     due: BTreeMap<Uuid, Time>,
 }
 
 impl SlowReceivers {
-    /// Nobody owes credit. `None` if the policy is another one.
+    /// Creates an empty set. Returns `None` unless the policy is `exclude`.
     pub(super) fn new(settings: &FlowSettings) -> Option<Self> {
-        let (patience, again) = (settings.slow_timeout, settings.max_block_time);
+        let (timeout, retry_interval) = (settings.slow_timeout, settings.max_block_time);
         match settings.slow {
-            SlowMember::Exclude => Some(Self { patience, again, due: BTreeMap::new() }),
+            SlowMember::Exclude => Some(Self { timeout, retry_interval, due: BTreeMap::new() }),
             SlowMember::Wait | SlowMember::Fail => None,
         }
     }
 
-    /// These are who something waits for now.
-    fn update(&mut self, owing: &BTreeSet<Uuid>, now: Time) {
-        self.due.retain(|m, _| owing.contains(m));
-        for m in owing {
-            self.due.entry(*m).or_insert(now + self.patience);
+    /// Sets the members that currently block messages.
+    fn update(&mut self, overdue: &BTreeSet<Uuid>, now: Time) {
+        self.due.retain(|m, _| overdue.contains(m));
+        for m in overdue {
+            self.due.entry(*m).or_insert(now + self.timeout);
         }
     }
 
-    /// This member gave credit, if it was too little: its time begins anew.
-    pub(super) fn gave(&mut self, m: Uuid, now: Time) {
+    /// Restarts the timeout of `m`, which has granted credit, even if not enough.
+    pub(super) fn restart(&mut self, m: Uuid, now: Time) {
         if let Some(at) = self.due.get_mut(&m) {
-            *at = now + self.patience;
+            *at = now + self.timeout;
         }
     }
 
-    /// These accounts begin anew.
+    /// Forgets the members whose accounts were closed or reset.
     pub(super) fn keep(&mut self, stays: impl Fn(&Uuid) -> bool) {
         self.due.retain(|m, _| stays(m));
     }
 
-    /// When somebody is to be excluded.
+    /// Returns the earliest deadline.
     pub(super) fn next(&self) -> Option<Time> {
         self.due.values().copied().min()
     }
@@ -62,7 +62,7 @@ impl SlowReceivers {
         let mut out = Vec::new();
         for (m, at) in &mut self.due {
             if *at <= now {
-                *at = now + self.again;
+                *at = now + self.retry_interval;
                 out.push(*m);
             }
         }
@@ -70,51 +70,53 @@ impl SlowReceivers {
     }
 }
 
-/// Members that were asked for multicast credit are reminded of what they may miss.
+/// Timer for reminding members that were asked for multicast credit of messages that they may have
+/// missed.
 pub(super) const REMIND: TimerKey = TimerKey(3);
 
-/// As long as a request must be open to be the proof of a lost grant. The request itself may have
-/// been held up by a cut and sent again when it ended; a reminder that went with it was not.
+/// Equals the time for which a request must be pending to prove a lost grant. A request that a
+/// partition delayed is retransmitted afterwards, but the reminder sent with it is not.
 const REMIND_AGAIN: Duration = Duration::from_secs(1);
 
 impl FlowControl {
-    pub(super) fn remind(&mut self, owing: Vec<Uuid>, cx: &mut Cx<'_>) {
-        cx.raise(Dir::Down, AckEvent::Unacknowledged(owing));
+    pub(super) fn remind(&mut self, overdue: Vec<Uuid>, cx: &mut Cx<'_>) {
+        cx.raise(Dir::Down, AckEvent::Unacknowledged(overdue));
         cx.arm(REMIND, cx.now + REMIND_AGAIN);
     }
 
     pub(super) fn remind_again(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let blockers = self.blockers(None, local);
-        let mut owing = Vec::new();
+        let mut overdue = Vec::new();
         for (m, a) in self.accounts.iter_mut().filter(|(m, _)| **m != local) {
-            // A request may arrive long after the wait has ended, and is believed all the same.
-            let travels = a.requests != Transit::Arrived && !a.requests.look(connection(*m, cx));
-            if travels || a.out.is_asked() && blockers.contains(m) {
-                owing.push(*m);
+            // A request may arrive long after the wait has ended, and the receiver still acts on
+            // it.
+            let in_flight = a.requests != Transit::Arrived && !a.requests.poll(connection(*m, cx));
+            if in_flight || a.out.is_asked() && blockers.contains(m) {
+                overdue.push(*m);
             }
         }
-        if !owing.is_empty() {
-            self.remind(owing, cx);
+        if !overdue.is_empty() {
+            self.remind(overdue, cx);
         }
     }
 
-    /// Looks at who holds lines up.
-    pub(super) fn watch_debtors(&mut self, cx: &Cx<'_>) {
-        if self.debtors.is_none() {
+    /// Updates the exclusion deadlines from the members that block a queue.
+    pub(super) fn update_exclusion_deadlines(&mut self, cx: &Cx<'_>) {
+        if self.slow_receivers.is_none() {
             return;
         }
         let local = cx.local();
-        let owing: BTreeSet<Uuid> = self.all_blockers(local).filter(|m| *m != local).collect();
-        if let Some(d) = &mut self.debtors {
-            d.update(&owing, cx.now);
+        let overdue: BTreeSet<Uuid> = self.all_blockers(local).filter(|m| *m != local).collect();
+        if let Some(d) = &mut self.slow_receivers {
+            d.update(&overdue, cx.now);
         }
     }
 
-    /// Asks for the exclusion of those whose time is over.
-    pub(super) fn exclude_debtors(&mut self, cx: &mut Cx<'_>) {
-        self.watch_debtors(cx);
-        let due = self.debtors.as_mut().map(|d| d.take_due(cx.now)).unwrap_or_default();
+    /// Requests the exclusion of the members whose deadline has passed.
+    pub(super) fn exclude_slow_receivers(&mut self, cx: &mut Cx<'_>) {
+        self.update_exclusion_deadlines(cx);
+        let due = self.slow_receivers.as_mut().map(|d| d.take_due(cx.now)).unwrap_or_default();
         if due.is_empty() {
             return;
         }

@@ -1,5 +1,5 @@
-//! Putting messages together. Memory grows with the bytes that arrive, never with what a header
-//! announces.
+//! Reassembles fragmented messages. Memory grows with the bytes received, never with the size that
+//! a header announces.
 //!
 //! A message whose first fragments were sent before this member joined or merged may never be
 //! completed. Its last fragment has the highest sequence number, so it is discarded once the
@@ -7,7 +7,7 @@
 //! will never arrive is discarded once the stream that carried it is interrupted (decision 060).
 
 use super::add;
-use crate::protocols::reliable::{connection_id, sequence_number, take_number};
+use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
 use crate::wire::header::FragHeader;
@@ -18,26 +18,27 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// More unfinished messages of one sender than this are refused: an honest sender has a few.
+/// Maximum number of incomplete messages per sender. A well-behaved sender has only a few.
 const MAX_OPEN: usize = 1024;
 
-/// Out-of-band messages of all senders whose end is tracked at a time.
+/// Maximum number of out-of-band messages, of all senders, whose last fragment is tracked.
 const MAX_ENDING: usize = 1 << 16;
 
-/// Of unreliable messages fragments may never come: only so many of a sender are kept, the latest.
+/// Maximum number of incomplete unreliable messages per sender. Their fragments may never arrive,
+/// so only the latest are kept.
 const MAX_UNRELIABLE: usize = 16;
 
-/// (multicast, out of band): what of one sender arrives in order.
+/// The pair (multicast, out of band), which selects one of a sender's message streams.
 pub(super) type Class = (bool, bool);
 
-/// What became of a fragment.
+/// The result of adding a fragment.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// It was added.
+    /// The fragment was stored.
     Absorbed,
-    /// It was dropped.
+    /// The fragment was dropped.
     Refused(DropReason),
-    /// It completed this message.
+    /// The fragment completed this message.
     Complete(Box<Message>),
 }
 
@@ -53,7 +54,7 @@ pub(super) struct Assembler {
     pub(super) merge_imminent: bool,
 }
 
-/// The place of a message's last fragment in its sender's multicasts or unicasts.
+/// The position of a message's last fragment in its sender's multicasts or unicasts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastFragment {
     pub(super) multicast: bool,
@@ -69,8 +70,8 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// `None` if the message has no sequence number, or if a JGroups sender may continue it through
-    /// another sequencer or connection.
+    /// Returns `None` if the message has no sequence number, or if a JGroups sender may continue it
+    /// through another sequencer or connection.
     fn of(src: Uuid, m: &Message) -> Option<Self> {
         let sequencer = m.ordered.as_ref().map(|o| o.by);
         let position = match m.numbered(src) {
@@ -96,19 +97,19 @@ impl Route {
 #[derive(Debug, Default)]
 struct Sender {
     open: BTreeMap<i64, Assembly>,
-    /// The last unreliable ones that began.
+    /// The ids of the latest unreliable messages, oldest first.
     unreliable: VecDeque<i64>,
-    /// Counted messages in order of their first fragment, from then until the application took
-    /// them.
-    turns: BTreeMap<Class, VecDeque<Turn>>,
+    /// Flow-controlled messages in the order of their first fragments. Each stays until the
+    /// application has consumed it.
+    slots: BTreeMap<Class, VecDeque<Slot>>,
 }
 
-/// The place of one message in the order in which its class may be paid for.
+/// The position of a message in the order in which its class returns credit.
 #[derive(Debug)]
-struct Turn {
+struct Slot {
     serial: u32,
     complete: bool,
-    /// What is owed for fragments that were absorbed behind an untaken message.
+    /// The credit withheld for fragments that arrived behind an unconsumed message.
     held: Vec<Consumed>,
 }
 
@@ -117,26 +118,27 @@ struct Assembly {
     class: Class,
     serial: u32,
     total: i32,
-    /// The first fragment without its payload: headers, flags and kind of the whole.
+    /// The first fragment without its payload. It provides the message's headers, flags and type.
     first: Option<wire::Message>,
-    /// In whose stream of multicasts the first fragment is, and where.
+    /// The multicast stream and seqno of the first fragment.
     begins: Option<(Uuid, i64)>,
-    /// The last fragment without its payload, if it overtook others: the whole takes its number.
+    /// The last fragment without its payload, if it overtook others. The message takes its seqno.
     last: Option<Box<wire::Message>>,
-    /// Fragments below this one are in `whole`.
+    /// The index of the first missing fragment. All earlier ones are in `whole`.
     next: i32,
     whole: Vec<u8>,
     /// Fragments above a gap.
     ahead: BTreeMap<i32, Bytes>,
     bytes_ahead: u64,
-    /// Its latest fragment may have been sent in a merged view that is not installed here yet.
+    /// Whether the latest fragment may have been sent in a merged view that is not installed here
+    /// yet.
     precedes_merge: bool,
     route: Option<Route>,
 }
 
 impl Assembler {
-    /// Adds a fragment. `original`: the message itself, if it is our own. What its consumption
-    /// owes now is added to `settled`.
+    /// Adds a fragment, and appends the credit to return now to `settled`. `original` is the
+    /// unfragmented message if this member sent it.
     pub(super) fn add(
         &mut self,
         src: Uuid,
@@ -160,7 +162,7 @@ impl Assembler {
                 return Outcome::Refused(DropReason::Stale);
             }
             if m.has(Flags::NO_RELIABILITY) {
-                sender.make_room_for_unreliable(f.id, settled);
+                sender.track_unreliable(f.id, settled);
             }
             if sender.open.len() >= MAX_OPEN {
                 add(settled, receipt);
@@ -170,7 +172,7 @@ impl Assembler {
             sender.begin(f, class, self.next_serial, m.receipt.pool);
         }
         let Some(assembly) = sender.open.get_mut(&f.id) else {
-            unreachable!("the entry was made above")
+            unreachable!("the entry was inserted above")
         };
         if assembly.total != f.total || assembly.class != class {
             add(settled, receipt);
@@ -193,7 +195,7 @@ impl Assembler {
         {
             self.ending.insert((src, f.id), LastFragment { multicast: class.0, seqno });
         }
-        // Repeated fragments bypass flow control; the last one has the flag that the sender gave.
+        // Repeated fragments bypass flow control; the last one has the sender's original flag.
         let no_fc = m.flags & Flags::NO_FC;
         if f.frag == 0 {
             assembly.begins = m.numbered(src);
@@ -211,19 +213,19 @@ impl Assembler {
                 assembly.last = Some(Box::new(m.wire));
             }
             let serial = assembly.serial;
-            sender.pay(class, serial, receipt, settled);
+            sender.settle_or_withhold(class, serial, receipt, settled);
             return Outcome::Absorbed;
         }
         let Some(mut assembly) = sender.open.remove(&f.id) else {
-            unreachable!("it was there a moment ago")
+            unreachable!("the entry was accessed above")
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
         match assembly.finish(f.needs_deserialization, original) {
             Some(mut wire) => {
-                take_number(&mut wire, last.as_deref().unwrap_or(&m.wire));
+                copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
                 let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
                 wire.flags = (wire.flags - Flags::NO_FC) | no_fc;
-                // What the last fragment owes is owed by the whole.
+                // The message inherits the receipt of the fragment that completed it.
                 let mut whole = Message::from(wire);
                 whole.receipt = m.receipt;
                 whole.ordered = m.ordered.take();
@@ -234,31 +236,32 @@ impl Assembler {
             }
             None => {
                 add(settled, receipt);
-                sender.remove_turn(class, serial, settled);
+                sender.remove_slot(class, serial, settled);
                 Outcome::Refused(DropReason::Undecodable)
             }
         }
     }
 
-    /// The application took a message: what waits behind it is owed now.
-    pub(super) fn taken(&mut self, from: Uuid, serial: u32) -> Vec<Consumed> {
+    /// Records the consumption of a message, and returns the credit withheld behind it.
+    pub(super) fn release(&mut self, from: Uuid, serial: u32) -> Vec<Consumed> {
         let mut settled = Vec::new();
         let Some(sender) = self.senders.get_mut(&from) else { return settled };
-        let holds = |q: &VecDeque<Turn>| q.iter().any(|t| t.serial == serial);
-        let class = sender.turns.iter().find(|(_, q)| holds(q)).map(|(c, _)| *c);
+        let holds = |q: &VecDeque<Slot>| q.iter().any(|t| t.serial == serial);
+        let class = sender.slots.iter().find(|(_, q)| holds(q)).map(|(c, _)| *c);
         if let Some(class) = class {
-            sender.remove_turn(class, serial, &mut settled);
+            sender.remove_slot(class, serial, &mut settled);
         }
         settled
     }
 
-    /// Forgets the unfinished messages of senders that are not kept; what they owe is settled.
+    /// Forgets the incomplete messages of the senders that `keep` rejects, and returns their
+    /// withheld credit.
     pub(super) fn retain(&mut self, keep: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
         let mut settled = Vec::new();
         self.senders.retain(|m, sender| {
             let kept = keep(*m);
             if !kept {
-                sender.settle_turns(&mut settled);
+                sender.settle_slots(&mut settled);
             }
             kept
         });
@@ -266,19 +269,19 @@ impl Assembler {
         settled
     }
 
-    /// Forgets the unfinished messages of senders that a merge has `reunited` with this member,
-    /// except those that they may be sending in the merged view. Returns what is owed for them.
+    /// Forgets the incomplete messages of senders that a merge has `reunited` with this member,
+    /// except those that they may be sending in the merged view. Returns the withheld credit.
     pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
         let mut settled = Vec::new();
         for (_, sender) in self.senders.iter_mut().filter(|(m, _)| reunited(**m)) {
-            sender.settle_turns(&mut settled);
+            sender.settle_slots(&mut settled);
             sender.open.retain(|_, assembly| core::mem::take(&mut assembly.precedes_merge));
         }
         settled
     }
 
     /// Discards the out-of-band messages that are still incomplete although everything up to their
-    /// last fragment has `arrived`. Returns what is owed for them.
+    /// last fragment has `arrived`. Returns the withheld credit.
     pub(super) fn sweep(&mut self, arrived: impl Fn(Uuid, LastFragment) -> bool) -> Vec<Consumed> {
         let mut settled = Vec::new();
         self.ending.retain(|(src, id), last| {
@@ -291,8 +294,8 @@ impl Assembler {
         settled
     }
 
-    /// Discards the unfinished messages whose route is `interrupted`. A sender that has not finished
-    /// such a message sends it again from its first fragment. Returns what is owed for them.
+    /// Discards the incomplete messages whose route is `interrupted`. A sender that has not
+    /// finished such a message resends it from its first fragment. Returns the withheld credit.
     pub(super) fn discard_interrupted(
         &mut self,
         interrupted: impl Fn(Route) -> bool,
@@ -307,34 +310,35 @@ impl Assembler {
         settled
     }
 
-    /// Forgets everything.
+    /// Forgets all messages, and returns the withheld credit.
     pub(super) fn clear(&mut self) -> Vec<Consumed> {
         self.retain(|_| false)
     }
 
-    /// Bytes of unfinished messages of one sender.
+    /// Returns the buffered bytes of one sender's incomplete messages.
     pub(super) fn bytes_of(&self, m: Uuid) -> u64 {
         self.senders.get(&m).map_or(0, |s| s.open.values().map(Assembly::bytes).sum())
     }
 
-    /// Bytes of all unfinished messages.
+    /// Returns the buffered bytes of all incomplete messages.
     pub(super) fn bytes(&self) -> u64 {
         self.senders.keys().map(|m| self.bytes_of(*m)).sum()
     }
 
-    /// Where the multicasts begin of which the beginning is there and something else is not.
-    pub(super) fn half_received(&self) -> BTreeSet<(Uuid, i64)> {
+    /// Returns the stream and first seqno of each incomplete multicast whose first fragment has
+    /// arrived.
+    pub(super) fn partly_received(&self) -> BTreeSet<(Uuid, i64)> {
         self.senders.values().flat_map(|s| s.open.values()).filter_map(|a| a.begins).collect()
     }
 
-    /// How many messages are unfinished.
+    /// Returns the number of incomplete messages.
     pub(super) fn messages(&self) -> u64 {
         self.senders.values().map(|s| s.open.len() as u64).sum()
     }
 }
 
-/// Whether the fragments of this message arrive in the order in which they were sent. A Java
-/// sender's forwards can overtake each other when the sequencer changes.
+/// Returns whether the fragments of this message arrive in the order in which they were sent. A
+/// JGroups sender's forwards can overtake each other when the sequencer changes.
 fn arrives_in_order(src: Uuid, m: &Message) -> bool {
     match m.ordered {
         Some(_) => capabilities::is_rgroups(src),
@@ -345,16 +349,16 @@ fn arrives_in_order(src: Uuid, m: &Message) -> bool {
 impl Sender {
     fn discard(&mut self, id: i64, settled: &mut Vec<Consumed>) {
         if let Some(assembly) = self.open.remove(&id) {
-            self.remove_turn(assembly.class, assembly.serial, settled);
+            self.remove_slot(assembly.class, assembly.serial, settled);
         }
     }
 
-    fn settle_turns(&mut self, settled: &mut Vec<Consumed>) {
-        let turns = core::mem::take(&mut self.turns).into_values().flatten();
-        turns.flat_map(|t| t.held).for_each(|c| add(settled, c));
+    fn settle_slots(&mut self, settled: &mut Vec<Consumed>) {
+        let slots = core::mem::take(&mut self.slots).into_values().flatten();
+        slots.flat_map(|t| t.held).for_each(|c| add(settled, c));
     }
 
-    fn make_room_for_unreliable(&mut self, id: i64, settled: &mut Vec<Consumed>) {
+    fn track_unreliable(&mut self, id: i64, settled: &mut Vec<Consumed>) {
         self.unreliable.retain(|id| self.open.contains_key(id));
         if self.unreliable.len() >= MAX_UNRELIABLE
             && let Some(oldest) = self.unreliable.pop_front()
@@ -383,19 +387,25 @@ impl Sender {
             },
         );
         if pool != Pool::Exempt {
-            let turn = Turn { serial, complete: false, held: Vec::new() };
-            self.turns.entry(class).or_default().push_back(turn);
+            let slot = Slot { serial, complete: false, held: Vec::new() };
+            self.slots.entry(class).or_default().push_back(slot);
         }
     }
 
-    /// What an absorbed fragment owes is settled now, or held if a message in front of its own is
-    /// complete and untaken. An incomplete one in front holds nothing up: its own fragments may
-    /// need the credit (several threads of a Java sender interleave theirs).
-    fn pay(&mut self, class: Class, serial: u32, owed: Consumed, settled: &mut Vec<Consumed>) {
+    /// Settles the credit of an absorbed fragment, or withholds it if an earlier message is
+    /// complete and unconsumed. An incomplete earlier message withholds nothing, because its own
+    /// fragments may need the credit (the threads of a JGroups sender interleave their fragments).
+    fn settle_or_withhold(
+        &mut self,
+        class: Class,
+        serial: u32,
+        owed: Consumed,
+        settled: &mut Vec<Consumed>,
+    ) {
         if owed.pool == Pool::Exempt {
             return;
         }
-        let queue = self.turns.entry(class).or_default();
+        let queue = self.slots.entry(class).or_default();
         let own = queue.iter().position(|t| t.serial == serial);
         let held_up = |at: &usize| queue.iter().take(*at).any(|t| t.complete);
         match own.filter(held_up) {
@@ -404,24 +414,24 @@ impl Sender {
         }
     }
 
-    /// Marks a message complete; answers whether its consumption must be noticed.
+    /// Marks a message as complete, and returns whether its consumption must be reported.
     fn completed(&mut self, class: Class, serial: u32) -> bool {
-        let turn =
-            self.turns.get_mut(&class).and_then(|q| q.iter_mut().find(|t| t.serial == serial));
-        turn.map(|t| t.complete = true).is_some()
+        let slot =
+            self.slots.get_mut(&class).and_then(|q| q.iter_mut().find(|t| t.serial == serial));
+        slot.map(|t| t.complete = true).is_some()
     }
 
-    /// A message was taken or dropped: it and those that now have nothing untaken in front of them
-    /// owe nothing more.
-    fn remove_turn(&mut self, class: Class, serial: u32, settled: &mut Vec<Consumed>) {
-        let Some(queue) = self.turns.get_mut(&class) else { return };
+    /// Removes a consumed or dropped message. Settles its credit, and that of the messages that no
+    /// longer follow an unconsumed one.
+    fn remove_slot(&mut self, class: Class, serial: u32, settled: &mut Vec<Consumed>) {
+        let Some(queue) = self.slots.get_mut(&class) else { return };
         if let Some(at) = queue.iter().position(|t| t.serial == serial) {
             let held = queue.remove(at).map(|t| t.held).unwrap_or_default();
             held.into_iter().for_each(|c| add(settled, c));
         }
-        for turn in queue.iter_mut() {
-            turn.held.drain(..).for_each(|c| add(settled, c));
-            if turn.complete {
+        for slot in queue.iter_mut() {
+            slot.held.drain(..).for_each(|c| add(settled, c));
+            if slot.complete {
                 break;
             }
         }
@@ -440,7 +450,7 @@ impl Assembly {
     fn put(&mut self, frag: i32, part: Bytes) {
         if frag != self.next {
             self.bytes_ahead += part.len() as u64;
-            // A copy: the part must not keep the whole receive buffer alive.
+            // Copy the fragment, so that it does not keep the whole receive buffer alive.
             self.ahead.insert(frag, Bytes::copy_from_slice(&part));
             return;
         }
@@ -451,8 +461,8 @@ impl Assembly {
         }
     }
 
-    /// Grows by doubling, which for large buffers moves pages and copies nothing, but not beyond
-    /// what the announced number of such parts comes to.
+    /// Appends the next fragment. The buffer grows by doubling, which for large buffers remaps
+    /// pages without copying, but never beyond the announced number of fragments of this size.
     fn append(&mut self, part: &Bytes) {
         let (len, needed) = (self.whole.len(), self.whole.len() + part.len());
         if needed > self.whole.capacity() {
@@ -464,7 +474,7 @@ impl Assembly {
         self.next += 1;
     }
 
-    /// The whole message; `None` if it cannot be decoded.
+    /// Returns the reassembled message, or `None` if it cannot be decoded.
     fn finish(self, encoded: bool, original: Option<&wire::Message>) -> Option<wire::Message> {
         let mut first = self.first?;
         if let Some(original) = original {

@@ -1,14 +1,15 @@
-//! FRAG2: messages that are too large for a packet travel in fragments (WIRE §19.1).
+//! FRAG2: splits messages that are too large for a packet, and reassembles them
+//! (`org.jgroups.protocols.FRAG2`).
 //!
-//! A large message is cut into slices of its own buffer; nothing is copied. All fragments go down at
-//! once, one behind the other, so that nothing gets between them; the wait of the caller ends when
-//! the first is admitted, and then the whole goes out. On the way up fragments are put together in
-//! place of the one that completes the message.
+//! A large message is split into slices of its own buffer, without copying. All fragments are sent
+//! down consecutively, so no other message comes between them. The send completes when the first
+//! fragment is admitted, and from then on the whole message is sent. At the receiver, the
+//! reassembled message takes the place of the fragment that completes it.
 //!
-//! Fragments that are absorbed count as consumed, or a message larger than the credit could never
-//! arrive. But not without limit: behind a large message that the application has not taken yet,
-//! the fragments of the next are held back unpaid (DECISIONS 15), so a receiver holds at most one
-//! large message and one credit of every sender and class.
+//! Absorbed fragments count as consumed; otherwise a message larger than the credit could never
+//! arrive. However, while a complete large message is unconsumed, the credit for the fragments
+//! behind it is withheld. A receiver therefore holds at most one large message plus `max_credits`
+//! per sender and class.
 
 mod assemble;
 mod split;
@@ -31,20 +32,20 @@ use assemble::{Assembler, LastFragment, Outcome, Route};
 crate::attributes! {
     /// Fragmentation (`FRAG2`).
     pub struct Frag2Config for "FRAG2" {
-        /// Payload per fragment; larger messages are cut. Bytes, default 60,000. Must leave room for
-        /// headers in a packet of the transport, and be below `max_credits` of flow control.
+        /// Payload bytes per fragment; larger messages are split. Must leave space for headers in a
+        /// transport packet, and be below `max_credits` of flow control. Default 60,000.
         frag_size: ByteSize = ByteSize(60_000),
     }
 }
 
-/// Cuts large messages on the way down, puts them together on the way up.
+/// The FRAG2 layer: fragments large outgoing messages and reassembles incoming ones.
 #[derive(Debug)]
 pub struct Frag2 {
     frag_size: usize,
     next_id: i64,
-    /// Large messages whose first fragment is not admitted yet, and who waits for that.
+    /// The tokens of large messages whose first fragment is not admitted yet, by message id.
     sending: BTreeMap<i64, Option<SendToken>>,
-    /// Large messages that come back to this member: their fragments are counted, not copied.
+    /// Large messages that loop back to this member. Their fragments are counted, not copied.
     own: BTreeMap<i64, wire::Message>,
     assembler: Assembler,
     fragments_sent: u64,
@@ -52,7 +53,7 @@ pub struct Frag2 {
 }
 
 impl Frag2 {
-    /// With this configuration.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: Frag2Config) -> Self {
         Self {
@@ -138,7 +139,7 @@ impl Protocol for Frag2 {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        // The first fragment has the headers, and a digest among them grows with the group.
+        // The first fragment carries the headers, and a digest among them grows with the group.
         let carried = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
         let frag_size = self.frag_size.min(carried);
         if size::bulk(msg) <= frag_size {
@@ -167,17 +168,17 @@ impl Protocol for Frag2 {
         Flow::Stop
     }
 
-    fn run_down(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        if row.longest() <= self.frag_size { RunFlow::Pass } else { RunFlow::Split }
+    fn run_down(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        if run.longest() <= self.frag_size { RunFlow::Pass } else { RunFlow::Split }
     }
 
-    fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+    fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         let id = key as i64;
-        if how.is_err() {
+        if result.is_err() {
             self.own.remove(&id);
         }
         if let Some(token) = self.sending.remove(&id).flatten() {
-            cx.resolve(token, how);
+            cx.resolve(token, result);
         }
     }
 
@@ -202,7 +203,7 @@ impl Protocol for Frag2 {
         Flow::Pass
     }
 
-    /// At the end of a turn, no fragment is on its way between the reliable layers and this one.
+    /// At the end of a turn, no fragment is in transit between the reliable layers and this one.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         let arrived = |of, LastFragment { multicast, seqno }| match cx
             .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })
@@ -221,9 +222,9 @@ impl Protocol for Frag2 {
         }
     }
 
-    fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        if let Some(serial) = what.reassembled {
-            for c in self.assembler.taken(what.from, serial) {
+    fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+        if let Some(serial) = consumed.reassembled {
+            for c in self.assembler.release(consumed.from, serial) {
                 cx.mark_consumed(c);
             }
         }
@@ -234,7 +235,7 @@ impl Protocol for Frag2 {
             Query::FragmentSize(reply) => reply.send(self.frag_size as u64),
             Query::MaxPayload(reply) => reply.send(size::LARGEST),
             Query::Reassembling(m, reply) => reply.send(self.assembler.bytes_of(*m)),
-            Query::HalfReceived(reply) => reply.send(self.assembler.half_received()),
+            Query::PartlyReceived(reply) => reply.send(self.assembler.partly_received()),
             _ => None,
         }
     }
@@ -247,7 +248,7 @@ impl Protocol for Frag2 {
     }
 }
 
-/// Adds `c` to what is settled, summed where possible.
+/// Appends `c` to `list`, merging it into the last entry if possible.
 fn add(list: &mut Vec<Consumed>, c: Consumed) {
     if !list.last_mut().is_some_and(|last| last.absorb(&c)) {
         list.push(c);

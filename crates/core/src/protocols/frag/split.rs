@@ -1,13 +1,13 @@
-//! Cutting a message. Byte payloads are sliced; anything else is encoded once and its encoding is
-//! sliced.
+//! Splits a message into fragments. Byte payloads are sliced; any other message is encoded once and
+//! its encoding is sliced.
 
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Encode, Header, Headers, Hints, Message, ProtId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The fragments of `msg`, numbered `id`, with at most `size` bytes each. The first carries the
-/// headers of the layers above, the others only ours: the receiver takes them from the first.
+/// Splits `msg` into fragments of at most `size` bytes with the message id `id`. Only the first
+/// carries the headers of the layers above, and the receiver restores them from it.
 pub(super) fn fragments(msg: Message, id: i64, size: usize) -> Vec<Message> {
     let (body, needs_deserialization) = match &msg.body {
         Body::Bytes(_) | Body::Nio { .. } => (msg.body.as_bytes().cloned(), false),
@@ -40,7 +40,7 @@ pub(super) fn fragments(msg: Message, id: i64, size: usize) -> Vec<Message> {
                 original_type: 0,
             }),
         );
-        // Once the first fragment is admitted the others must follow, whatever it takes.
+        // Once the first fragment is admitted, the others must follow even if they block.
         let hints = if first { msg.hints } else { msg.hints - Hints::DONT_BLOCK };
         let (dest, src, flags) = (msg.dest.clone(), msg.src.clone(), msg.flags);
         out.push(Message { dest, src, flags, hints, headers, body });
@@ -48,7 +48,7 @@ pub(super) fn fragments(msg: Message, id: i64, size: usize) -> Vec<Message> {
     out
 }
 
-/// `i16 type id + message`, as JGroups' `Util.messageToBuffer` writes it.
+/// Encodes `i16 type id + message`, like `Util.messageToBuffer` in JGroups.
 fn encode(msg: &Message) -> Bytes {
     let mut buffer = bytes::BytesMut::new();
     msg.encode(&mut buffer);

@@ -1,4 +1,4 @@
-//! Fragmentation must not be noticed, except by memory and packet sizes.
+//! Tests that fragmentation is transparent, except for memory use and packet sizes.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
@@ -28,7 +28,7 @@ fn cluster(credit: u64, frag_size: u64) -> Cluster {
     Cluster::new(2, &mfc, &ufc, frag_size)
 }
 
-/// Bytes that differ everywhere.
+/// Returns `n` bytes of a pattern that reveals misplaced fragments.
 fn pattern(n: usize) -> Bytes {
     (0..n).map(|i| (i * 31 + i / 256) as u8).collect::<Vec<u8>>().into()
 }
@@ -38,7 +38,7 @@ fn fragments(m: wire::Message, size: usize) -> Vec<wire::Message> {
 }
 
 #[test]
-fn a_message_at_the_limit_stays_whole_and_one_beyond_is_cut() {
+fn only_messages_above_frag_size_are_split() {
     let mut s = Solo::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     s.send(wire::Message::unicast(id(2), Body::bytes(pattern(100))), None);
@@ -48,7 +48,7 @@ fn a_message_at_the_limit_stays_whole_and_one_beyond_is_cut() {
 }
 
 #[test]
-fn slices_share_the_buffer_and_only_the_first_carries_the_headers() {
+fn fragments_share_buffer_and_first_has_headers() {
     let payload = pattern(250);
     let rsvp =
         crate::wire::header::RsvpHeader { kind: crate::wire::header::RsvpKind::Request, id: 3 };
@@ -83,11 +83,11 @@ fn a_message_larger_than_the_credit_arrives() {
     c.run(SECOND);
     let sizes: Vec<(usize, u8)> = c.delivered[1].iter().map(|(_, b)| (b.len(), b[0])).collect();
     assert_eq!(sizes, [(1_000_000, 1), (1_000_000, 2)]);
-    assert_eq!(c.delivered[0].len(), 1, "the own copy");
+    assert_eq!(c.delivered[0].len(), 1, "the loopback message");
 }
 
 #[test]
-fn a_stalled_application_holds_one_large_message_and_one_credit() {
+fn stalled_receiver_holds_one_message_plus_max_credits() {
     let mut c = cluster(100_000, 10_000);
     c.consuming[1] = false;
     for fill in 0..5 {
@@ -98,7 +98,7 @@ fn a_stalled_application_holds_one_large_message_and_one_credit() {
     let held = whole + c.gauge(1, "FRAG2", "reassembly_bytes");
     assert_eq!(whole, 1_000_000);
     assert!(held <= 1_100_000, "{held}");
-    // Taking it lets exactly one more in.
+    // Consuming it admits exactly one more message.
     c.take_one(1);
     c.run(SECOND);
     assert_eq!(c.delivered[1].len(), 2);
@@ -108,7 +108,7 @@ fn a_stalled_application_holds_one_large_message_and_one_credit() {
 }
 
 #[test]
-fn credit_is_whole_again_after_large_messages() {
+fn credit_is_restored_after_large_messages() {
     let mut c = cluster(100_000, 10_000);
     for fill in 0..3 {
         c.unicast(0, 1, 333_333, fill);
@@ -119,12 +119,12 @@ fn credit_is_whole_again_after_large_messages() {
 }
 
 #[test]
-fn what_does_not_leave_is_withdrawn_whole() {
+fn withdrawal_removes_all_fragments() {
     let mut c = cluster(100_000, 10_000);
     c.consuming[1] = false;
     c.unicast(0, 1, 100_000, 1);
     c.step();
-    // The first message is complete and untaken, so the second gets one credit and waits.
+    // The first message is complete and unconsumed, so the second uses up the credit and blocks.
     c.unicast(0, 1, 150_000, 2);
     let op = c.unicast(0, 1, 500_000, 3);
     c.step();
@@ -153,7 +153,7 @@ fn a_refused_try_sends_no_fragment() {
 }
 
 #[test]
-fn other_message_types_travel_encoded_and_arrive_as_they_were() {
+fn non_byte_messages_survive_fragmentation() {
     let mut c = cluster(100_000, 100);
     let part = |n: usize| wire::Message { body: Body::bytes(pattern(n)), ..<_>::default() };
     let m = wire::Message::multicast(Body::Composite([part(150), part(90)].into()));
@@ -168,7 +168,7 @@ fn other_message_types_travel_encoded_and_arrive_as_they_were() {
 }
 
 #[test]
-fn the_whole_takes_the_place_of_its_last_fragment() {
+fn message_takes_the_place_of_its_last_fragment() {
     let mut s = Solo::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let small = |b: u8| wire::Message::multicast(Body::bytes([b].to_vec()));
@@ -181,7 +181,7 @@ fn the_whole_takes_the_place_of_its_last_fragment() {
 }
 
 #[test]
-fn fragments_in_any_order_make_the_message() {
+fn fragments_reassemble_in_any_order() {
     let mut rng = Rng::new(5);
     for _ in 0..50 {
         let mut s = Solo::new(1, [frag2(100)].into());
@@ -197,7 +197,7 @@ fn fragments_in_any_order_make_the_message() {
 }
 
 #[test]
-fn nonsense_is_dropped_and_counted() {
+fn malformed_fragments_are_dropped_and_counted() {
     let mut s = Solo::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let with = |frag: i32, total: i32| {
@@ -230,7 +230,7 @@ fn an_announced_size_costs_no_memory() {
 }
 
 #[test]
-fn unfinished_messages_go_with_their_sender() {
+fn incomplete_messages_are_dropped_when_sender_leaves() {
     let mut s = Solo::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let list = fragments(wire::Message::multicast(Body::bytes(pattern(250))), 100);
@@ -246,7 +246,7 @@ fn unfinished_messages_go_with_their_sender() {
 }
 
 #[test]
-fn a_new_unicast_connection_discards_the_unfinished_messages_of_the_old_one() {
+fn new_connection_discards_incomplete_messages() {
     let unicast = ReliableUnicast::new(Unicast3Config::default());
     let mut s = Solo::new(1, [Box::new(unicast) as Box<dyn Protocol>, frag2(100)].into());
     let peer = tagged(2);
@@ -267,7 +267,8 @@ fn a_new_unicast_connection_discards_the_unfinished_messages_of_the_old_one() {
     assert_eq!(kept_after(message(1), 8, 1), 0);
 }
 
-/// What member 1 gets from each sender and class, in order: class and number, then filling.
+/// Returns the messages that member 1 receives, by sender and class. Each payload holds its class,
+/// its number and padding.
 fn deliveries(seed: u64, frag_size: u64) -> Vec<(Uuid, Bytes)> {
     let mut rng = Rng::new(seed);
     let mut c = cluster(20_000, frag_size);
@@ -293,7 +294,7 @@ fn deliveries(seed: u64, frag_size: u64) -> Vec<(Uuid, Bytes)> {
         }
     }
     c.run(20 * SECOND);
-    // The order between senders and classes is free; so is that of exempt messages, which are few.
+    // The order is unspecified across senders and classes, and for the few exempt messages.
     let mut all = c.delivered[1].clone();
     all.sort_by_key(|(m, b)| (*m, b[0]));
     all
@@ -312,7 +313,7 @@ fn deliveries_are_the_same_with_and_without_fragmentation() {
 }
 
 #[test]
-fn regular_messages_keep_their_order_whatever_their_size() {
+fn regular_messages_of_any_size_stay_in_order() {
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
         let mut c = cluster(20_000, 700);
@@ -327,9 +328,9 @@ fn regular_messages_keep_their_order_whatever_their_size() {
 }
 
 #[test]
-fn interleaved_large_messages_do_not_hold_each_other_up() {
-    // Two threads of a Java sender: the fragments of two messages alternate. Neither is complete,
-    // so both are paid for.
+fn interleaved_messages_do_not_block_each_other() {
+    // Two threads of a JGroups sender interleave the fragments of two messages. Neither message is
+    // complete, so credit is returned for both.
     let mut a = Assembler::default();
     let receipt = crate::Receipt { pool: Pool::Unicast, epoch: 1, bytes: 100, ..<_>::default() };
     let mut settled = Vec::new();
@@ -346,11 +347,11 @@ fn interleaved_large_messages_do_not_hold_each_other_up() {
 }
 
 #[test]
-fn behind_an_untaken_message_fragments_are_paid_for_when_it_is_taken() {
+fn credit_is_withheld_behind_an_unconsumed_message() {
     let mut a = Assembler::default();
     let receipt = crate::Receipt { pool: Pool::Unicast, epoch: 1, bytes: 100, ..<_>::default() };
     let mut settled = Vec::new();
-    let mut taken = None;
+    let mut serial = None;
     for (id, frag) in [(1, 0), (1, 1), (2, 0), (2, 1)] {
         let (needs_deserialization, original_type) = (false, 0);
         let f = FragHeader { id, frag, total: 1 + id as i32, needs_deserialization, original_type };
@@ -358,17 +359,17 @@ fn behind_an_untaken_message_fragments_are_paid_for_when_it_is_taken() {
         m.receipt = receipt;
         if let Outcome::Complete(whole) = a.add(tagged(1), (false, false), f, m, None, &mut settled)
         {
-            taken = whole.receipt.reassembled;
+            serial = whole.receipt.reassembled;
         }
     }
     let sum = |l: &[Consumed]| l.iter().map(|c| c.bytes).sum::<u64>();
-    assert_eq!(sum(&settled), 100, "the first fragment; the last one's receipt is the whole's");
-    let after = a.taken(tagged(1), taken.expect("one is complete"));
+    assert_eq!(sum(&settled), 100, "the message inherits the last fragment's receipt");
+    let after = a.release(tagged(1), serial.expect("one is complete"));
     assert_eq!(sum(&after), 200);
 }
 
 #[test]
-fn a_deadline_before_admission_withdraws_and_after_it_changes_nothing() {
+fn deadline_applies_only_before_admission() {
     let mut c = cluster(100_000, 10_000);
     c.consuming[1] = false;
     let to = tagged(2);
@@ -387,7 +388,7 @@ fn a_deadline_before_admission_withdraws_and_after_it_changes_nothing() {
 }
 
 #[test]
-fn unreliable_messages_that_stay_unfinished_keep_no_other_out() {
+fn incomplete_unreliable_messages_do_not_block_others() {
     let mut s = Solo::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let large = wire::Message::multicast(Body::bytes(pattern(150)));

@@ -1,20 +1,20 @@
-//! Batches that come up: the messages of GMS are taken out, and at a view the batch is split.
+//! Processes incoming batches: extracts GMS messages and splits a batch at each view change.
 
 use super::Gms;
 use crate::wire::{Address, Header, ProtId};
 use crate::{Batch, Cx, DropReason, Message};
 
-/// Whether a member of another site sent this: it is in no view of ours, ever.
-pub(super) fn is_of_another_site(m: &Message) -> bool {
+/// Returns whether `m` comes from a member of another site. Such a sender is never in a local view.
+pub(super) fn is_from_remote_site(m: &Message) -> bool {
     matches!(m.src, Some(Address::Site(_)))
 }
 
-/// Drops multicasts of a sender that is not in the view. NAKACK2 stops those with numbers; these
-/// were sent without.
+/// Drops the multicasts of a sender that is not in the view. NAKACK2 already filters those with a
+/// seqno, so these were sent without one.
 pub(super) fn drop_multicasts(batch: &mut Batch, cx: &mut Cx<'_>) {
     let src = batch.src;
     batch.retain(|m| {
-        let pass = is_of_another_site(m);
+        let pass = is_from_remote_site(m);
         if !pass {
             cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
@@ -23,16 +23,16 @@ pub(super) fn drop_multicasts(batch: &mut Batch, cx: &mut Cx<'_>) {
 }
 
 impl Gms {
-    /// Takes the messages of GMS out of a batch. At a view the batch is split: what is before it
-    /// goes up before the view does, what is behind it after it.
+    /// Extracts the GMS messages from a batch and splits the batch at a view change. Messages that
+    /// precede the view are passed up before it, the others after it.
     pub(super) fn split(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let mut pass = batch.like();
         let mut rest = batch.take_all().into_iter();
         while let Some(mut m) = rest.next() {
             let Some(header) = m.headers.remove(ProtId::GMS) else {
-                match self.waits_behind_view(&pass) {
-                    true => self.set_behind_view(src, m),
+                match self.defers_batch(&pass) {
+                    true => self.defer_until_view(src, m),
                     false => pass.push(m),
                 }
                 continue;
@@ -41,9 +41,9 @@ impl Gms {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 continue;
             };
-            if self.follows_waiting_merge(src, &h, &m) {
+            if self.follows_pending_merge(src, &h, &m) {
                 m.headers.put(ProtId::GMS, Header::Gms(h));
-                self.set_behind_merge(src, m, cx);
+                self.defer_until_merge(src, m, cx);
                 continue;
             }
             let before = self.view.as_deref().map(|v| v.id);
@@ -63,8 +63,8 @@ impl Gms {
         batch.replace(pass.take_all());
     }
 
-    /// What is behind a view in its batch. Nothing of a sender that is not in the view is passed up
-    /// after it.
+    /// Passes up the messages that follow a view in their batch. Multicasts are dropped if their
+    /// sender is not in the new view.
     fn after_view(&mut self, batch: &Batch, rest: impl Iterator<Item = Message>, cx: &mut Cx<'_>) {
         let mut later = batch.like();
         rest.for_each(|m| later.push(m));

@@ -1,8 +1,8 @@
-//! The coordinator: turns requests into views, announces them, and waits for acknowledgements.
+//! The coordinator role: turns requests into views, announces them and collects acknowledgements.
 //!
-//! Whoever is first among those that stay acts, so suspecting the members before oneself and
-//! becoming coordinator is one step (BEHAVIOURS M16). The coordinator installs its view first, then
-//! multicasts it, then answers the joiners: nobody can be in a view that its creator has not got.
+//! The first surviving member acts as coordinator, so a member takes over as soon as it suspects
+//! all members before it. The coordinator first installs its view, then multicasts it, then
+//! responds to the joiners. No member can therefore be in a view that its creator does not have.
 
 use super::member::Windows;
 use super::requests::NextView;
@@ -21,48 +21,49 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The view is first sent again after this part of the time for acknowledgements: with 2 s after
-/// 250 ms, again after 750 ms and 1750 ms. One lost acknowledgement must not hold up those who wait
-/// for the next view longer than they are willing to (`leave_timeout`).
-const FIRST_RESEND: u32 = 8;
+/// Divides the acknowledgement timeout to give the delay of the first retransmission of a view.
+/// With a timeout of 2 s, the view is retransmitted after 250 ms, 750 ms and 1750 ms. One lost
+/// acknowledgement must not delay the next view beyond the `leave_timeout` of members waiting for
+/// it.
+const FIRST_RESEND_DIVISOR: u32 = 8;
 
-/// Acknowledgements that are still awaited for a view.
+/// The outstanding acknowledgements of one view.
 #[derive(Debug)]
 pub(super) struct AckRound {
     pub(super) view: ViewId,
-    /// Who has not acknowledged the view, and how often it was sent to them.
+    /// The members that have not acknowledged the view, with the number of copies sent to each.
     missing: BTreeMap<Uuid, u32>,
-    /// How long after the last time the view is sent again to those.
+    /// The delay between the last transmission of the view and the next.
     resend_after: Duration,
     give_up_at: Time,
 }
 
 impl AckRound {
-    /// How many acknowledgements are missing.
+    /// Returns the number of outstanding acknowledgements.
     pub(super) fn missing(&self) -> usize {
         self.missing.len()
     }
 }
 
 impl Gms {
-    /// Whether this member makes the next view.
-    pub(super) fn acts(&self, local: Uuid) -> bool {
+    /// Returns whether this member is responsible for creating the next view.
+    pub(super) fn is_acting_coordinator(&self, local: Uuid) -> bool {
         let view = self.latest().filter(|_| self.in_group());
-        view.and_then(|v| self.requests.first_staying(v, None)) == Some(local)
+        view.and_then(|v| self.requests.first_surviving(v, None)) == Some(local)
     }
 
-    /// JOIN_REQ.
+    /// Handles JOIN_REQ.
     pub(super) fn receive_join(&mut self, src: Uuid, h: &GmsHeader, cx: &mut Cx<'_>) {
         let joiner = h.member.as_ref().and_then(Address::uuid);
         if joiner != Some(src) {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        if !self.acts(cx.local()) {
-            // The joiner asks again, and discovery will have told it whom.
+        if !self.is_acting_coordinator(cx.local()) {
+            // The joiner will retry with the coordinator that its next discovery finds.
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if self.latest().is_some_and(|v| v.contains(src)) && !self.requests.goes(src) {
-            return self.welcome_again(src, cx);
+        if self.latest().is_some_and(|v| v.contains(src)) && !self.requests.is_departing(src) {
+            return self.resend_join_response(src, cx);
         }
         if self.may_be_late_join(src, cx.now) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
@@ -72,8 +73,9 @@ impl Gms {
         }
     }
 
-    /// Whether the request of `joiner` may have been delayed since before it was admitted and removed
-    /// again. Such requests arrive together, whereas a process that still wants to join keeps asking.
+    /// Returns whether the request of `joiner` may have been delayed since before it was admitted
+    /// and removed again. Such requests arrive together, whereas a process that still wants to join
+    /// keeps retrying.
     fn may_be_late_join(&mut self, joiner: Uuid, now: Time) -> bool {
         self.late_joins.retain(|m, _| self.excluded.contains(m));
         self.excluded.contains(&joiner)
@@ -81,49 +83,55 @@ impl Gms {
                 < self.config.join_timeout / 2
     }
 
-    /// The joiners of a view that waited are answered when it is installed, or the one that replaced
-    /// it. An answer before that would let a joiner be where nobody else has been: the next view
-    /// would find it alone with what it has received of somebody who is gone by then.
-    pub(super) fn answer_joiners(&mut self, view: &View, cx: &mut Cx<'_>) {
-        let unanswered = core::mem::take(&mut self.unanswered);
-        for m in unanswered.into_iter().filter(|m| view.contains(*m)) {
+    /// Responds to the joiners of a pending view once that view, or its replacement, is installed.
+    ///
+    /// An earlier response would put a joiner in a view that no other member has installed. At the
+    /// next view change, it alone could have received messages from a member that has departed by
+    /// then.
+    pub(super) fn respond_to_joiners(&mut self, view: &View, cx: &mut Cx<'_>) {
+        let deferred_joiners = core::mem::take(&mut self.deferred_joiners);
+        for m in deferred_joiners.into_iter().filter(|m| view.contains(*m)) {
             if let Some(start) = &self.start {
-                self.welcomes.insert(m, Arc::new(start.clone()));
+                self.joiner_digests.insert(m, Arc::new(start.clone()));
             }
-            self.welcome_again(m, cx);
+            self.resend_join_response(m, cx);
         }
     }
 
-    /// The joiner is in, but does not know it. What was multicast since it is in belongs to it too,
-    /// so its windows begin where the view was announced; nothing behind that was purged, because the
-    /// joiner has not reported it yet.
-    fn welcome_again(&mut self, joiner: Uuid, cx: &mut Cx<'_>) {
+    /// Responds to a joiner that is already in the view but has not received a response.
+    ///
+    /// The joiner must receive everything multicast since it was admitted, so its windows start
+    /// where that view was announced. No later message has been purged, because the joiner has not
+    /// reported it to STABLE yet.
+    fn resend_join_response(&mut self, joiner: Uuid, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         if !view.contains(joiner) {
-            self.unanswered.insert(joiner);
+            self.deferred_joiners.insert(joiner);
             return;
         }
         let mut digest = match &self.start {
             Some(start) => Some(start.clone()),
             None => self.digest_for(&view, &[], cx),
         };
-        if let (Some(digest), Some(first)) = (&mut digest, self.welcomes.get(&joiner)) {
-            // Who is not in it has joined since, and everything of theirs belongs to the joiner.
+        if let (Some(digest), Some(first)) = (&mut digest, self.joiner_digests.get(&joiner)) {
+            // Members missing from the first digest joined later, so the joiner needs all their
+            // messages.
             for m in view.members.iter().copied() {
                 digest.set(m, first.get(m).unwrap_or_default());
             }
         }
-        let answer = digest.and_then(|d| payload::join_response(joiner, &view, &d, Flags::OOB));
-        if let Some(m) = answer {
+        let response = digest.and_then(|d| payload::join_response(joiner, &view, &d, Flags::OOB));
+        if let Some(m) = response {
             self.counters.join_digests += 1;
             cx.send_down(m);
         }
     }
 
-    /// Makes and announces the next view, if there is something to do and nothing to wait for.
+    /// Creates and announces the next view, if requests are queued and no view change or merge is
+    /// in progress.
     pub(super) fn process_requests(&mut self, cx: &mut Cx<'_>) {
-        let merges = self.merging.is_some() || self.waiting_merge().is_some();
-        if self.acks.is_some() || merges || !self.acts(cx.local()) {
+        let merges = self.merging.is_some() || self.pending_merge().is_some();
+        if self.acks.is_some() || merges || !self.is_acting_coordinator(cx.local()) {
             return;
         }
         let Some(view) = self.latest().cloned() else { return };
@@ -136,7 +144,7 @@ impl Gms {
         let next = self.requests.next_view(&view);
         self.requests.forget_joiners();
         for m in &next.already_in {
-            self.welcome_again(*m, cx);
+            self.resend_join_response(*m, cx);
         }
         if next.members[..] != view.members[..] {
             self.announce(&view, &next, cx);
@@ -147,21 +155,22 @@ impl Gms {
         let local = cx.local();
         let number = base.id.id.max(self.highest_id) + 1;
         let view = Arc::new(View::new(number, next.members[0], &next.members[..]));
-        // Nothing that a joiner's digest names may be purged before the joiner has it.
-        cx.raise(Dir::Down, self.suspended_for_view());
-        // Before the view is multicast: it uses the coordinator's next number, and the joiner must
-        // still receive it (WIRE 17.4).
-        let together = is_synchronous(&view);
+        // Messages that a joiner's digest refers to must not be purged before the joiner has them.
+        cx.raise(Dir::Down, self.suspend_stable_for_view());
+        // Take the digest before multicasting the view: the announcement uses the coordinator's
+        // next seqno, and the joiner must still receive it.
+        let synchronous = is_synchronous(&view);
         let takes_over = base.coordinator() != local;
-        let needed = !together && (takes_over || !next.joiners.is_empty());
+        let needed = !synchronous && (takes_over || !next.joiners.is_empty());
         let digest =
             needed.then(|| self.digest_for(&view, &next.joiners, cx)).flatten().map(Arc::new);
-        // Where all install the view together, where it begins is known when they do.
+        // A synchronous view has no digest yet. Its start is known only when it is installed.
         if let Some(digest) = &digest {
-            // A successor cannot know whom the former coordinator has let in and not answered.
+            // A successor cannot know which members the previous coordinator admitted without
+            // responding.
             let may_ask = if takes_over { &view.members[1..] } else { &[] };
             for m in may_ask.iter().chain(&next.joiners) {
-                self.welcomes.insert(*m, Arc::clone(digest));
+                self.joiner_digests.insert(*m, Arc::clone(digest));
             }
         }
         for m in &next.leavers {
@@ -173,21 +182,21 @@ impl Gms {
             self.adopt(Arc::clone(&view), Windows::Follow, local, None, cx);
         }
         if view.members.len() > 1 {
-            let differs = self.config.use_delta_views && self.full_view_sent;
-            let announcement = payload::view_multicast(&view, differs.then_some(base));
+            let use_delta = self.config.use_delta_views && self.full_view_sent;
+            let announcement = payload::view_multicast(&view, use_delta.then_some(base));
             cx.send_down(unnumbered(announcement, self.announces_unnumbered(&view)));
             self.full_view_sent = true;
         }
         for joiner in &next.joiners {
             if waits {
-                self.unanswered.insert(*joiner);
+                self.deferred_joiners.insert(*joiner);
                 continue;
             }
-            let answer = digest
+            let response = digest
                 .as_ref()
                 .and_then(|d| payload::join_response(*joiner, &view, d, Flags::empty()));
-            // Without a digest of every member there is no answer, and the joiner asks again.
-            if let Some(m) = answer {
+            // If the digest lacks a member, no response is sent and the joiner retries.
+            if let Some(m) = response {
                 self.counters.join_digests += 1;
                 cx.send_down(m);
             }
@@ -199,16 +208,16 @@ impl Gms {
         }
     }
 
-    /// Waits for `missing` to acknowledge the view that was announced.
+    /// Starts waiting for the members in `missing` to acknowledge the announced view.
     pub(super) fn collect_acks(
         &mut self,
         view: ViewId,
         mut missing: BTreeSet<Uuid>,
         cx: &mut Cx<'_>,
     ) {
-        missing.retain(|m| !self.requests.goes(*m));
+        missing.retain(|m| !self.requests.is_departing(*m));
         let wait = self.config.view_ack_collection_timeout;
-        let resend_after = wait / FIRST_RESEND;
+        let resend_after = wait / FIRST_RESEND_DIVISOR;
         cx.arm(ACKS, cx.now + resend_after);
         let give_up_at = cx.now + wait;
         let missing = missing.into_iter().map(|m| (m, 1)).collect();
@@ -216,10 +225,10 @@ impl Gms {
         self.end_round_if_complete(cx);
     }
 
-    /// VIEW_ACK. It does not say of which view: while a member owes some of earlier views, those
-    /// are meant.
+    /// Handles VIEW_ACK. The message does not identify the view, so it counts for earlier views as
+    /// long as the sender has acknowledgements of those outstanding.
     pub(super) fn receive_ack(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        self.welcomes.remove(&src);
+        self.joiner_digests.remove(&src);
         // The sender has a view, so its join request is a retransmission from before it joined. If
         // it has been removed since, it must return by a merge.
         self.requests.withdraw_join(src);
@@ -232,7 +241,7 @@ impl Gms {
         }
     }
 
-    /// `member` has acknowledged, or will not.
+    /// Stops waiting for `member`, which has acknowledged the view or never will.
     pub(super) fn no_ack_from(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         if let Some(times) = self.acks.as_mut().and_then(|a| a.missing.remove(&member)) {
             self.owe_acks(member, times - 1);
@@ -240,12 +249,12 @@ impl Gms {
         }
     }
 
-    /// `of` will acknowledge so many copies of earlier views, which must not count for the next one.
-    /// An acknowledgement that never comes makes the next round wait until the view is sent again,
-    /// and is forgiven by that.
-    fn owe_acks(&mut self, of: Uuid, copies: u32) {
+    /// Records that `member` will acknowledge `copies` copies of earlier views. Those
+    /// acknowledgements must not count for the next view. If one never arrives, the next round
+    /// waits until its view is retransmitted, and the extra acknowledgement makes up for it.
+    fn owe_acks(&mut self, member: Uuid, copies: u32) {
         if copies > 0 {
-            *self.acks_owed.entry(of).or_insert(0) += copies;
+            *self.acks_owed.entry(member).or_insert(0) += copies;
         }
     }
 
@@ -255,27 +264,28 @@ impl Gms {
         }
     }
 
-    /// Nothing that the digest of a view names may be dropped before those who need it have it.
-    pub(super) fn suspended_for_view(&self) -> Event {
+    /// Returns the event that suspends STABLE during a view change. Messages that the view's digest
+    /// refers to must not be purged before the members that need them have them.
+    pub(super) fn suspend_stable_for_view(&self) -> Event {
         Event::Stability(StabilityEvent::SuspendStable(
             Suspension::View,
             self.config.view_ack_collection_timeout * 2,
         ))
     }
 
-    /// The wait for acknowledgements is over, one way or the other.
+    /// Ends the wait for acknowledgements, whether or not all have arrived.
     pub(super) fn end_round(&mut self, cx: &mut Cx<'_>) {
         for (m, times) in self.acks.take().into_iter().flat_map(|a| a.missing) {
             self.owe_acks(m, times);
         }
         cx.disarm(ACKS);
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::View));
-        self.ask_to_leave_now(cx);
+        self.request_leave_now(cx);
     }
 
-    /// The view is sent again to those who have not acknowledged it, at growing distances; at the
-    /// end the wait is over, and whoever still misses the view gets it by another road (merging at
-    /// the latest).
+    /// Retransmits the view, with exponential backoff, to the members that have not acknowledged
+    /// it, and ends the round at the timeout. A member that still lacks the view recovers it by
+    /// other means, at the latest through a merge.
     pub(super) fn ack_timer(&mut self, cx: &mut Cx<'_>) {
         let Some(round) = self.acks.as_mut() else { return };
         let waits =
@@ -291,31 +301,33 @@ impl Gms {
         }
         let late: Vec<Uuid> = round.missing.keys().copied().collect();
         for m in late {
-            self.send_whole_view(m, None, cx);
+            self.send_full_view(m, None, cx);
         }
     }
 
-    fn let_go(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
+    fn queue_leave(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
         if self.requests.leave(leaver, cx.now) {
             self.stop_waiting_for(leaver, cx);
         }
     }
 
-    /// Flow control wants these out of the view. Whoever acts as coordinator is asked by the request
-    /// with which members also pass on that others leave; it answers those who leave, so they hear of
-    /// it. JGroups takes such a request only from the leaver itself. Answers for whom the acting
-    /// coordinator is a member of JGroups, which has to be asked otherwise.
-    pub(super) fn ask_to_exclude(&mut self, list: &[Uuid], cx: &mut Cx<'_>) -> Vec<Uuid> {
+    /// Removes the members in `list` from the view on behalf of flow control.
+    ///
+    /// The acting coordinator receives a LEAVE_REQ, which members also use to forward the leaves of
+    /// others. Its LEAVE_RSP notifies the removed member. JGroups accepts a LEAVE_REQ only from the
+    /// leaver itself, so this returns the members whose acting coordinator is a JGroups member.
+    /// They must be excluded in another way.
+    pub(super) fn request_exclusion(&mut self, list: &[Uuid], cx: &mut Cx<'_>) -> Vec<Uuid> {
         let local = cx.local();
         let mut others = Vec::new();
         for m in list.iter().copied() {
             if m == local || !self.is_member(m) {
                 continue;
             }
-            let acting = self.latest().and_then(|v| self.requests.first_staying(v, Some(m)));
+            let acting = self.latest().and_then(|v| self.requests.first_surviving(v, Some(m)));
             let Some(acting) = acting else { continue };
             if acting == local {
-                self.let_go(m, cx);
+                self.queue_leave(m, cx);
             } else if capabilities::is_rgroups(acting) {
                 cx.send_down(payload::leave_request(acting, m));
             } else {
@@ -325,7 +337,7 @@ impl Gms {
         others
     }
 
-    /// LEAVE_REQ: of the leaver itself, or passed on by a member that knows of it.
+    /// Handles LEAVE_REQ, sent by the leaver itself or forwarded by another member.
     pub(super) fn receive_leave(
         &mut self,
         src: Uuid,
@@ -342,7 +354,8 @@ impl Gms {
         let Some(latest) = self.latest() else {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
         };
-        let leads = latest.coordinator() == cx.local() || self.acts(cx.local());
+        let is_coordinator =
+            latest.coordinator() == cx.local() || self.is_acting_coordinator(cx.local());
         let (installed, stays) = (self.is_member(leaver), latest.contains(leaver));
         if leaver == src && (installed || stays || self.excluded.contains(&src)) {
             let local = cx.local();
@@ -354,10 +367,11 @@ impl Gms {
         if !stays {
             self.requests.withdraw_join(leaver);
             if installed || self.excluded.contains(&leaver) {
-                // It is out already, and the answer was lost.
+                // The leaver has already been removed, and the response was lost.
                 self.dismiss(leaver, cx);
-            } else if leads {
-                // It gives up joining. Other members cannot tell: they may have missed its view.
+            } else if is_coordinator {
+                // The sender is abandoning a join. Only the coordinator can tell: other members may
+                // have missed the view that admitted it.
                 cx.send_down(payload::leave_response(leaver));
             }
             if !installed {
@@ -370,22 +384,22 @@ impl Gms {
             cx.raise(Dir::Up, MembershipEvent::Leaves(leaver));
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
-        self.let_go(leaver, cx);
+        self.queue_leave(leaver, cx);
         if matches!(self.role, Role::Leaving(_)) {
-            self.leave_together_with(leaver, cx);
+            self.on_concurrent_leave(leaver, cx);
         }
     }
 
-    /// The own digest for the members of `view`, joiners at the start: those given, and those that wait
-    /// for their answer. `None` if a member is unknown.
+    /// Returns the local digest for the members of `view`, or `None` if a member is unknown. The
+    /// entries of `joiners`, and of joiners that still wait for their response, are zero.
     fn digest_for(&self, view: &View, joiners: &[Uuid], cx: &Cx<'_>) -> Option<Digest> {
         let own = cx.ask_below(|reply| Query::Digest(reply))?;
         let pair = |m: &Uuid| match joiners.contains(m) {
             true => Some(SeqnoPair::default()),
             false => own
                 .get(*m)
-                .or_else(|| self.beginning_of(*m))
-                .or_else(|| self.welcomes.contains_key(m).then(SeqnoPair::default)),
+                .or_else(|| self.initial_entry(*m))
+                .or_else(|| self.joiner_digests.contains_key(m).then(SeqnoPair::default)),
         };
         view.members.iter().map(|m| Some((*m, pair(m)?))).collect()
     }

@@ -1,31 +1,32 @@
-//! The leavers that this member has answered, until they acknowledge the answer.
+//! Tracks the leave responses that this member has sent until they are acknowledged.
 //!
-//! LEAVE_RSP is unreliable. A leaver that misses it asks again, which only helps while a member is left
-//! to answer. So a member does not finish its own leave while an answer is unacknowledged.
+//! LEAVE_RSP is unreliable. A leaver that misses it retries, which only helps while a member
+//! remains to respond. A member therefore does not finish its own leave while a response is
+//! unacknowledged.
 
 use crate::types::capabilities;
 use crate::{Time, Uuid, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// See the module documentation. Java members do not acknowledge and are not tracked.
+/// Unacknowledged leave responses. JGroups members do not acknowledge and are not tracked.
 #[derive(Debug, Default)]
 pub(super) struct Dismissals {
-    /// With the time at which the leaver stops waiting at the latest.
+    /// Leavers that were sent a response, each with the latest time at which it stops waiting.
     unacknowledged: BTreeMap<Uuid, Time>,
-    /// Members of the view that have an answer, possibly from another member.
+    /// Members of the view that have received a response, possibly from another member.
     acknowledged: BTreeSet<Uuid>,
 }
 
 impl Dismissals {
-    /// Records an answer to `leaver`, which waits for one until `waits_until`.
-    pub(super) fn answered(&mut self, leaver: Uuid, waits_until: Time) {
+    /// Records a response to `leaver`, which waits for one until `waits_until`.
+    pub(super) fn responded(&mut self, leaver: Uuid, waits_until: Time) {
         if capabilities::is_rgroups(leaver) && !self.acknowledged.contains(&leaver) {
             self.unacknowledged.insert(leaver, waits_until);
         }
     }
 
-    /// Records that `leaver` has an answer.
+    /// Records that `leaver` has received a response.
     pub(super) fn acknowledged(&mut self, leaver: Uuid, in_view: bool) {
         self.unacknowledged.remove(&leaver);
         if in_view {
@@ -33,7 +34,7 @@ impl Dismissals {
         }
     }
 
-    /// The leavers that may still be waiting for their answer.
+    /// Returns the leavers that may still be waiting for their response.
     pub(super) fn waiting(&self, now: Time) -> Vec<Uuid> {
         self.unacknowledged.iter().filter(|(_, until)| now < **until).map(|(m, _)| *m).collect()
     }

@@ -1,11 +1,13 @@
-//! Unicasts of senders that are not in the view. A member may send as soon as it has installed a
-//! view, which can be earlier than the receiver installs it (BEHAVIOURS R08). What comes too early
-//! waits here, in order, and goes up right after the view that contains its sender.
+//! Buffers unicasts from senders that are not in the view yet.
 //!
-//! Bounded per sender and in total: at the limit the newest is refused, before UNICAST3 acknowledges
-//! it ([`Held::room`]), so that its sender sends it again; what comes without having been asked for
-//! is dropped and counted. Never revives
-//! what a member sent before a view excluded it (DECISIONS 7).
+//! A member may send as soon as it has installed a view, which can be before the receiver installs
+//! it. Early unicasts are held here in order, and passed up right after the view that contains
+//! their sender.
+//!
+//! The buffer is bounded per sender and in total. At the limit, UNICAST3 rejects the newest message
+//! before acknowledging it (see [`Held::capacity`]), so that the sender retransmits it. Messages
+//! that arrive without that check are dropped and counted. Messages that a member sent before a
+//! view excluded it are never passed up later.
 
 use crate::wire::Encode;
 use crate::{Batch, Message, Time, Uuid, View};
@@ -13,34 +15,35 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// A message counts at least this much, so that empty ones are bounded too.
+/// Minimum cost of a message in bytes, so that the number of empty messages is bounded too.
 const MIN_COST: u64 = 128;
 
-/// Whoever is in no view for this long after its first message will not be.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a sender's messages are held, counted from the first. A sender that is in no view by
+/// then is not expected to join.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a message counts while it waits.
+/// Returns the number of bytes that `m` counts against the limits.
 pub(crate) fn cost(m: &Message) -> u64 {
     (m.wire.encoded_len() as u64).max(MIN_COST)
 }
 
-/// How many bytes may wait.
+/// Limits on held messages, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) per_sender: u64,
     pub(super) total: u64,
 }
 
-/// Unicasts that wait for their senders' view.
+/// Unicasts that are held until a view contains their sender.
 #[derive(Debug)]
 pub(super) struct Held {
     limits: Limits,
-    senders: BTreeMap<Uuid, Waiting>,
+    senders: BTreeMap<Uuid, SenderQueue>,
     bytes: u64,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct SenderQueue {
     batches: Vec<Batch>,
     bytes: u64,
     since: Time,
@@ -51,7 +54,8 @@ impl Held {
         Self { limits, senders: BTreeMap::new(), bytes: 0 }
     }
 
-    /// Keeps `batch`, except for what is over the limit; how many messages were dropped.
+    /// Holds the messages of `batch` that fit within the limits. Returns the number of dropped
+    /// messages.
     pub(super) fn hold(&mut self, mut batch: Batch, now: Time) -> usize {
         let offered = batch.len();
         let limits = self.limits;
@@ -69,7 +73,7 @@ impl Held {
         let kept = batch.len();
         if kept > 0 {
             self.bytes = total;
-            let fresh = Waiting { batches: Vec::new(), bytes: 0, since: now };
+            let fresh = SenderQueue { batches: Vec::new(), bytes: 0, since: now };
             let w = self.senders.entry(batch.src).or_insert(fresh);
             w.bytes = own;
             w.batches.push(batch);
@@ -77,21 +81,22 @@ impl Held {
         offered - kept
     }
 
-    /// How many more bytes of `from` may wait, when so many of it and of all are coming anyway.
-    pub(super) fn room(&self, from: Uuid, coming: u64, coming_in_all: u64) -> u64 {
+    /// Returns how many more bytes from `from` can be held, given that `coming` bytes from that
+    /// sender and `coming_in_all` bytes from all senders are already on their way up.
+    pub(super) fn capacity(&self, from: Uuid, coming: u64, coming_in_all: u64) -> u64 {
         let own = self.senders.get(&from).map_or(0, |w| w.bytes);
         let left =
             |limit: u64, used: u64, more: u64| limit.saturating_sub(used.saturating_add(more));
-        let of_all = left(self.limits.total, self.bytes, coming_in_all);
-        left(self.limits.per_sender, own, coming).min(of_all)
+        let total_left = left(self.limits.total, self.bytes, coming_in_all);
+        left(self.limits.per_sender, own, coming).min(total_left)
     }
 
-    /// Whether something of `from` waits.
+    /// Returns whether any message from `from` is held.
     pub(super) fn holds(&self, from: Uuid) -> bool {
         self.senders.contains_key(&from)
     }
 
-    /// Takes what the members of `view` sent.
+    /// Removes and returns the messages from members of `view`.
     pub(super) fn release(&mut self, view: &View) -> Vec<Batch> {
         let mut out = Vec::new();
         for m in view.members.iter() {
@@ -103,19 +108,19 @@ impl Held {
         out
     }
 
-    /// Drops what waits of `from`; how many messages.
+    /// Drops the messages from `from` and returns their number.
     pub(super) fn forget(&mut self, from: Uuid) -> usize {
         let Some(w) = self.senders.remove(&from) else { return 0 };
         self.bytes -= w.bytes;
         w.batches.iter().map(Batch::len).sum()
     }
 
-    /// Drops what waited too long; how many messages.
+    /// Drops the messages of senders whose timeout has expired and returns their number.
     pub(super) fn expire(&mut self, now: Time) -> usize {
         let mut dropped = 0;
         let mut freed = 0;
         self.senders.retain(|_, w| {
-            let keep = now.since(w.since) < PATIENCE;
+            let keep = now.since(w.since) < HOLD_TIMEOUT;
             if !keep {
                 dropped += w.batches.iter().map(Batch::len).sum::<usize>();
                 freed += w.bytes;
@@ -126,12 +131,12 @@ impl Held {
         dropped
     }
 
-    /// When [`Held::expire`] has something to do.
+    /// Returns when [`Held::expire`] is next due.
     pub(super) fn expires_at(&self) -> Option<Time> {
-        self.senders.values().map(|w| w.since + PATIENCE).min()
+        self.senders.values().map(|w| w.since + HOLD_TIMEOUT).min()
     }
 
-    /// How many bytes wait.
+    /// Returns the number of held bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -1,5 +1,5 @@
-//! What a joiner has heard and tried: for its decisions, and for the words in which a join that
-//! fails, or that ends alone, is explained.
+//! Records the discovery results and attempts of a join. The joiner bases its decisions on them,
+//! and uses them to explain why a join failed or ended in a new group.
 
 use crate::stack::event::Found;
 use crate::{Cx, Query, Time, Uuid};
@@ -10,53 +10,58 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// How many discoveries in a row wait for the same joiner to form the group.
-const ROUNDS: u32 = 3;
-/// Of so many members it is remembered what was heard of them.
-const MAX_HEARD: usize = 256;
-/// So many are named in an explanation.
+/// Number of consecutive discovery rounds that wait for the same joiner to form the group.
+const FOUNDER_ROUNDS: u32 = 3;
+/// Maximum number of discovered members that are recorded.
+const MAX_REPORTS: usize = 256;
+/// Maximum number of members named in an explanation.
 const MAX_NAMED: usize = 8;
 
-/// What happened so far in this attempt to join.
+/// The history of the current join.
 #[derive(Debug, Default)]
 pub(super) struct JoinHistory {
     began: Option<Time>,
-    /// How many discoveries there were.
+    /// The number of completed discovery rounds.
     rounds: u32,
-    /// How often each coordinator was asked.
+    /// The number of join requests sent to each coordinator.
     asked: BTreeMap<Uuid, u32>,
-    /// Whose records are no longer believed.
+    /// Members about which second-hand reports are no longer trusted.
     discounted: BTreeSet<Uuid>,
-    /// How many requests were sent in all.
+    /// The total number of join requests sent.
     attempts: u32,
-    heard: BTreeMap<Uuid, Heard>,
-    /// Since when every discovery found a group but nobody to ask in it.
+    reports: BTreeMap<Uuid, Report>,
+    /// Since when every discovery round has found a group without a coordinator.
     leaderless_since: Option<Time>,
-    /// The joiner that should form the group, and in how many discoveries it did not.
+    /// The joiner that is expected to form the group, and for how many rounds it has not.
     awaited: Option<(Uuid, u32)>,
 }
 
-/// What was said of a member last.
+/// The latest discovery report about a member.
 #[derive(Debug)]
-struct Heard {
+struct Report {
     server: bool,
     coordinator: bool,
     physical: Option<SocketAddr>,
-    /// When it said itself that it is the coordinator, if it says so.
-    leads_at: Option<Time>,
+    /// When the member itself reported being coordinator, if its latest own report says so.
+    claimed_coordinator_at: Option<Time>,
 }
 
 impl JoinHistory {
-    /// A discovery is over.
+    /// Records the result of a discovery round.
     pub(super) fn note(&mut self, others: &[&Found], now: Time) {
         self.rounds += 1;
         for f in others {
-            if self.heard.len() >= MAX_HEARD && !self.heard.contains_key(&f.member) {
+            if self.reports.len() >= MAX_REPORTS && !self.reports.contains_key(&f.member) {
                 continue;
             }
-            let leads_at = (f.coordinator && f.first_hand).then_some(now);
+            let claimed_coordinator_at = if f.first_hand {
+                f.coordinator.then_some(now)
+            } else {
+                self.reports.get(&f.member).and_then(|r| r.claimed_coordinator_at)
+            };
             let (server, coordinator, physical) = (f.server, f.coordinator, f.physical);
-            self.heard.insert(f.member, Heard { server, coordinator, physical, leads_at });
+            self.reports
+                .insert(f.member, Report { server, coordinator, physical, claimed_coordinator_at });
         }
     }
 
@@ -64,20 +69,22 @@ impl JoinHistory {
         self.began.get_or_insert(now);
     }
 
-    /// How long this has been going on.
-    pub(super) fn lasts(&self, now: Time) -> Duration {
+    /// Returns the time since the join began.
+    pub(super) fn elapsed(&self, now: Time) -> Duration {
         self.began.map_or(Duration::ZERO, |began| now.since(began))
     }
 
-    /// The coordinators that said so themselves within `patience`: they live, however hard it is to
-    /// hear them.
-    pub(super) fn live_coordinators(&self, now: Time, patience: Duration) -> BTreeSet<Uuid> {
-        let lives = |h: &Heard| h.leads_at.is_some_and(|at| now.since(at) <= patience);
-        self.heard.iter().filter(|(_, h)| lives(h)).map(|(m, _)| *m).collect()
+    /// Returns the members that reported being coordinator themselves within `max_age`. They are
+    /// alive, even if most of their messages are lost.
+    pub(super) fn live_coordinators(&self, now: Time, max_age: Duration) -> BTreeSet<Uuid> {
+        let is_live =
+            |h: &Report| h.claimed_coordinator_at.is_some_and(|at| now.since(at) <= max_age);
+        self.reports.iter().filter(|(_, h)| is_live(h)).map(|(m, _)| *m).collect()
     }
 
-    /// Whether what was said of `f` is believed: it said it itself, or was not found wrong.
-    pub(super) fn believes(&self, f: &Found) -> bool {
+    /// Returns whether the report `f` is trusted: it is first-hand, or its subject has not been
+    /// discounted.
+    pub(super) fn trusts(&self, f: &Found) -> bool {
         f.first_hand || !self.discounted.contains(&f.member)
     }
 
@@ -85,12 +92,12 @@ impl JoinHistory {
         self.discounted.insert(m);
     }
 
-    /// How often `m` was asked.
+    /// Returns the number of join requests sent to `m`.
     pub(super) fn times_asked(&self, m: Uuid) -> u32 {
         self.asked.get(&m).copied().unwrap_or(0)
     }
 
-    /// `m` is asked; for how many times now.
+    /// Records a join request to `m`. Returns the number of requests sent to it so far.
     pub(super) fn ask(&mut self, m: Uuid) -> u32 {
         self.attempts += 1;
         self.leaderless_since = None;
@@ -99,17 +106,19 @@ impl JoinHistory {
         *times
     }
 
-    /// How many requests were sent in all.
+    /// Returns the total number of join requests sent.
     pub(super) fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// This discovery found a group and nobody to ask; for how long that has been so.
+    /// Records that discovery found a group without a coordinator. Returns how long that has been
+    /// the case.
     pub(super) fn leaderless(&mut self, now: Time) -> Duration {
         now.since(*self.leaderless_since.get_or_insert(now))
     }
 
-    /// Who of these joiners forms the group. One that never does is passed over in the end.
+    /// Returns the joiner that should form the group. One that fails to do so is eventually
+    /// skipped.
     pub(super) fn founder(&mut self, local: Uuid, others: &BTreeSet<Uuid>) -> Uuid {
         loop {
             let lowest = others.difference(&self.discounted).chain([&local]).min();
@@ -119,64 +128,94 @@ impl JoinHistory {
             }
             let before = self.awaited.filter(|(m, _)| *m == lowest).map_or(0, |(_, n)| n);
             self.awaited = Some((lowest, before + 1));
-            if before < ROUNDS {
+            if before < FOUNDER_ROUNDS {
                 return lowest;
             }
             self.discounted.insert(lowest);
         }
     }
 
-    /// Whom we looked for where, who answered, and what came of it.
-    pub(super) fn in_words(&self, cx: &Cx<'_>) -> String {
-        let place = cx
-            .ask_below(|reply| Query::DiscoveryPlace(reply))
+    /// Describes where discovery searched, which members responded, and the outcome.
+    pub(super) fn describe(&self, cx: &Cx<'_>) -> String {
+        let method = cx
+            .ask_below(|reply| Query::DiscoveryMethod(reply))
             .unwrap_or_else(|| String::from("by discovery"));
         let times = match self.rounds {
             1 => String::from("once"),
             n => format!("{n} times"),
         };
-        let asked = format!("asked {place} {times} in {:.1?}", self.lasts(cx.now));
-        if self.heard.is_empty() {
-            return format!("{asked}, nobody answered");
+        let asked = format!("asked {method} {times} in {:.1?}", self.elapsed(cx.now));
+        if self.reports.is_empty() {
+            return format!("{asked}, no response");
         }
-        let mut named: Vec<String> =
-            self.heard.iter().take(MAX_NAMED).map(|(m, h)| self.one(*m, h, cx)).collect();
-        if self.heard.len() > MAX_NAMED {
-            named.push(format!("and {} more", self.heard.len() - MAX_NAMED));
+        let mut named: Vec<String> = self
+            .reports
+            .iter()
+            .take(MAX_NAMED)
+            .map(|(m, h)| self.describe_member(*m, h, cx))
+            .collect();
+        if self.reports.len() > MAX_NAMED {
+            named.push(format!("and {} more", self.reports.len() - MAX_NAMED));
         }
         format!("{asked}, found {}", named.join("; "))
     }
 
-    fn one(&self, m: Uuid, h: &Heard, cx: &Cx<'_>) -> String {
+    fn describe_member(&self, m: Uuid, h: &Report, cx: &Cx<'_>) -> String {
         let mut facts: Vec<String> = h.physical.map(|at| format!("{at}")).into_iter().collect();
         facts.push(String::from(match (h.coordinator, h.server) {
             (true, _) => "coordinator",
             (false, true) => "member",
-            (false, false) => "joining itself",
+            (false, false) => "also joining",
         }));
-        if h.coordinator && h.leads_at.is_none() {
-            facts.push(String::from("as others say"));
+        if h.coordinator && h.claimed_coordinator_at.is_none() {
+            facts.push(String::from("reported by others"));
         }
         match self.times_asked(m) {
             0 => {}
-            1 => facts.push(String::from("asked to let us in once, no answer")),
-            n => facts.push(format!("asked to let us in {n} times, no answer")),
+            1 => facts.push(String::from("1 join request unanswered")),
+            n => facts.push(format!("{n} join requests unanswered")),
         }
         format!("{} ({})", label(m, cx), facts.join(", "))
     }
 
-    /// The coordinators that were asked, by name.
-    pub(super) fn asked_in_words(&self, cx: &Cx<'_>) -> String {
+    /// Returns the names of the coordinators that were sent a join request.
+    pub(super) fn asked_names(&self, cx: &Cx<'_>) -> String {
         let names: Vec<String> = self.asked.keys().take(MAX_NAMED).map(|m| label(*m, cx)).collect();
         names.join(", ")
     }
 }
 
-/// The logical name of a member where it is known. Names come from the network: control characters
-/// are escaped.
+/// Returns the logical name of a member if known, otherwise its UUID. Names come from the network,
+/// so control characters are escaped.
 pub(super) fn label(m: Uuid, cx: &Cx<'_>) -> String {
     match cx.group().addresses.name(m) {
         Some(name) => name.escape_debug().collect(),
         None => format!("{m}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_coordinator_can_withdraw_its_claim() {
+        let member = Uuid::new(1, 1);
+        let report = |coordinator, first_hand| Found {
+            member,
+            server: true,
+            coordinator,
+            first_hand,
+            physical: None,
+        };
+        let mut history = JoinHistory::default();
+        let mut live_after = |found: Found| {
+            history.note(&[&found], Time::ZERO);
+            history.live_coordinators(Time::ZERO, Duration::from_secs(1)).contains(&member)
+        };
+        assert!(!live_after(report(true, false)));
+        assert!(live_after(report(true, true)));
+        assert!(live_after(report(true, false)));
+        assert!(!live_after(report(false, true)));
     }
 }

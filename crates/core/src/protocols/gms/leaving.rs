@@ -1,11 +1,13 @@
-//! Leaving: a member asks the coordinator, the coordinator asks the next member, and whoever is
-//! asked by somebody that it had asked itself turns to the member behind.
+//! Leaving the group. A member sends its leave request to the coordinator, and the coordinator
+//! sends its own to the next member. If the recipient turns out to be leaving too, the request goes
+//! to the member after it.
 //!
-//! The answer is not reliable, so the request is repeated, also to the next coordinator when the
-//! view changes (BEHAVIOURS M04). A coordinator first waits until its last view is acknowledged:
-//! its successor must not make another view of the same number (M02). A member that has answered
-//! other leavers stays until they acknowledge it, because it may be the last that can (decision 057). After
-//! [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the driver stops the stack.
+//! The response is unreliable, so the request is retransmitted, and redirected when the coordinator
+//! changes. A leaving coordinator first waits until its last view is acknowledged, so that its
+//! successor does not create another view with the same number. A member that has responded to
+//! other leavers stays until they acknowledge the response, because it may be the last member that
+//! can respond (decision 057). After [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the
+//! driver stops the stack.
 
 use super::payload::LeaveNotice;
 use super::{Gms, LEAVE, Role, payload};
@@ -17,42 +19,44 @@ use alloc::vec::Vec;
 /// A leave that makes progress waits for at most this many `leave_timeout`s.
 const MAX_TIMEOUTS: u32 = 5;
 
-/// A leave on its way.
+/// A leave in progress.
 #[derive(Debug)]
 pub(super) struct Leave {
     step: Step,
     give_up_at: Time,
     /// Progress postpones `give_up_at` no further than this.
     deadline: Time,
-    /// The members that were sent our request.
-    told: BTreeSet<Uuid>,
+    /// The members that were sent this member's leave request.
+    notified: BTreeSet<Uuid>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The last view that we announced is still being acknowledged.
+    /// The last view that this member announced is still being acknowledged.
     FinishingView,
-    /// `of` was asked. The request is repeated at `again_at`, to `fanout` members that may stay.
-    Asked { of: Uuid, again_at: Time, fanout: usize },
-    /// The leave is confirmed. Unacknowledged answers to other leavers are repeated at `again_at`.
-    Answering { again_at: Time },
+    /// The request was sent to `target`. It is retransmitted at `again_at`, to `fanout` members
+    /// that are not known to be departing.
+    Requested { target: Uuid, again_at: Time, fanout: usize },
+    /// The leave is confirmed. Unacknowledged responses to other leavers are retransmitted at
+    /// `again_at`.
+    Responding { again_at: Time },
 }
 
 impl Gms {
-    /// The application wants to leave.
+    /// Starts a leave on behalf of the application.
     pub(super) fn disconnect(&mut self, cx: &mut Cx<'_>) {
         match self.role {
             Role::Idle | Role::Discovering | Role::Pausing => self.finish(true, cx),
             Role::Joining { coordinator } => {
-                // It may be letting us in right now.
+                // The coordinator may be admitting this member right now.
                 self.start_leaving(cx);
-                self.ask(coordinator, cx);
+                self.request_leave(coordinator, cx);
             }
             Role::Member | Role::Coordinator => {
                 self.requests.forget_joiners();
                 self.start_leaving(cx);
                 if self.acks.is_none() {
-                    self.ask_to_leave_now(cx);
+                    self.request_leave_now(cx);
                 }
             }
             Role::Leaving(_) | Role::Left => {}
@@ -64,7 +68,10 @@ impl Gms {
         let give_up_at = cx.now + self.config.leave_timeout;
         cx.disarm(super::JOIN);
         let deadline = cx.now + self.config.leave_timeout * MAX_TIMEOUTS;
-        self.enter(Role::Leaving(Leave { step, give_up_at, deadline, told: BTreeSet::new() }), cx);
+        self.enter(
+            Role::Leaving(Leave { step, give_up_at, deadline, notified: BTreeSet::new() }),
+            cx,
+        );
         self.arm_leave_timer(cx);
     }
 
@@ -72,20 +79,21 @@ impl Gms {
         let Role::Leaving(leave) = &self.role else { return };
         let at = match leave.step {
             Step::FinishingView => leave.give_up_at,
-            Step::Asked { again_at, .. } | Step::Answering { again_at } => {
+            Step::Requested { again_at, .. } | Step::Responding { again_at } => {
                 again_at.min(leave.give_up_at)
             }
         };
         cx.arm(LEAVE, at);
     }
 
-    /// Who takes over after us, as far as we know.
+    /// Returns the member that is expected to be coordinator once this one has left.
     fn successor(&self, local: Uuid) -> Option<Uuid> {
-        self.requests.first_staying(self.latest()?, Some(local))
+        self.requests.first_surviving(self.latest()?, Some(local))
     }
 
-    /// Our last view is acknowledged, or there is none: asks, with the whole time ahead.
-    pub(super) fn ask_to_leave_now(&mut self, cx: &mut Cx<'_>) {
+    /// Sends the leave request, with a full timeout, if it was waiting for the last view to be
+    /// acknowledged.
+    pub(super) fn request_leave_now(&mut self, cx: &mut Cx<'_>) {
         if matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. })) {
             self.ask_successor(cx);
         }
@@ -94,76 +102,78 @@ impl Gms {
     fn ask_successor(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         match self.successor(local) {
-            Some(of) => self.ask(of, cx),
+            Some(target) => self.request_leave(target, cx),
             None => {
                 // No member remains to become coordinator, so this one confirms the pending leaves.
-                self.let_leavers_go(cx);
+                self.dismiss_all_leavers(cx);
                 self.confirm_leave(local, cx);
             }
         }
     }
 
-    /// Sends the request to `of`, which has the whole `leave_timeout` to answer.
-    fn ask(&mut self, of: Uuid, cx: &mut Cx<'_>) {
+    /// Sends the leave request to `target`, which has a full `leave_timeout` to respond.
+    fn request_leave(&mut self, target: Uuid, cx: &mut Cx<'_>) {
         let again_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
-        leave.step = Step::Asked { of, again_at, fanout: 2 };
+        leave.step = Step::Requested { target, again_at, fanout: 2 };
         leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
-        leave.told.insert(of);
-        send_request(of, payload::leave_request, cx);
+        leave.notified.insert(target);
+        send_request(target, payload::leave_request, cx);
         self.arm_leave_timer(cx);
     }
 
-    /// The view or the set of those who stay has changed: the member to ask may be another one.
+    /// Redirects the leave request if a new view, suspicion or leave has changed the successor.
     pub(super) fn retarget_leave(&mut self, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &self.role else { return };
         match leave.step {
-            Step::Asked { of, .. } if self.view.is_some() => {
-                if self.successor(cx.local()) != Some(of) {
+            Step::Requested { target, .. } if self.view.is_some() => {
+                if self.successor(cx.local()) != Some(target) {
                     self.ask_successor(cx);
                 }
             }
-            Step::FinishingView | Step::Asked { .. } | Step::Answering { .. } => {}
+            Step::FinishingView | Step::Requested { .. } | Step::Responding { .. } => {}
         }
     }
 
-    /// `leaver` leaves while we do: it must know that we do not stay, to ask somebody behind us.
-    pub(super) fn leave_together_with(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
+    /// Handles a concurrent leave. `leaver` must learn that this member is leaving too, so that it
+    /// turns to a later member.
+    pub(super) fn on_concurrent_leave(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Role::Leaving(leave) = &mut self.role else { return };
         let step = leave.step;
-        if leave.told.insert(leaver) {
+        if leave.notified.insert(leaver) {
             send_request(leaver, payload::leave_request, cx);
         }
-        if !matches!(step, Step::Asked { .. }) && self.successor(local).is_none() {
-            self.let_leavers_go(cx);
+        if !matches!(step, Step::Requested { .. }) && self.successor(local).is_none() {
+            self.dismiss_all_leavers(cx);
         }
         self.retarget_leave(cx);
     }
 
-    /// Answers everybody who asked to leave.
-    fn let_leavers_go(&mut self, cx: &mut Cx<'_>) {
+    /// Responds to all pending leave requests.
+    fn dismiss_all_leavers(&mut self, cx: &mut Cx<'_>) {
         for m in self.requests.leavers().collect::<Vec<_>>() {
             self.dismiss(m, cx);
         }
     }
 
-    /// Tells `leaver` that it may go.
+    /// Confirms the leave of `leaver`.
     pub(super) fn dismiss(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
-        self.dismissals.answered(leaver, cx.now + self.config.leave_timeout);
+        self.dismissals.responded(leaver, cx.now + self.config.leave_timeout);
         cx.send_down(payload::leave_response(leaver));
     }
 
-    /// `by` has confirmed our leave. Acknowledges that to every member that may answer us, and
-    /// finishes once our own answers are acknowledged, or after half of `leave_timeout`.
+    /// Handles the confirmation of this member's leave by `by`. Acknowledges it to every member
+    /// that may respond, and finishes once this member's own responses are acknowledged, or after
+    /// half of `leave_timeout`.
     pub(super) fn confirm_leave(&mut self, by: Uuid, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &mut self.role else { return };
-        if matches!(leave.step, Step::Answering { .. }) {
+        if matches!(leave.step, Step::Responding { .. }) {
             acknowledge(by, cx);
         } else {
-            leave.told.insert(by);
-            leave.told.iter().for_each(|m| acknowledge(*m, cx));
-            leave.step = Step::Answering { again_at: cx.now + self.config.leave_retry_interval };
+            leave.notified.insert(by);
+            leave.notified.iter().for_each(|m| acknowledge(*m, cx));
+            leave.step = Step::Responding { again_at: cx.now + self.config.leave_retry_interval };
             leave.give_up_at = cx.now + self.config.leave_timeout / 2;
             self.arm_leave_timer(cx);
         }
@@ -171,7 +181,7 @@ impl Gms {
     }
 
     fn finish_if_acknowledged(&mut self, cx: &mut Cx<'_>) {
-        let Role::Leaving(Leave { step: Step::Answering { .. }, give_up_at, .. }) = self.role
+        let Role::Leaving(Leave { step: Step::Responding { .. }, give_up_at, .. }) = self.role
         else {
             return;
         };
@@ -180,16 +190,18 @@ impl Gms {
         }
     }
 
-    /// `leaver` has asked again. If it is waiting for this member, tells it to keep waiting.
+    /// Notifies `leaver`, which has repeated its request, that the request is queued at this
+    /// member.
     pub(super) fn report_queued(&self, leaver: Uuid, cx: &mut Cx<'_>) {
         let finishing = matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. }));
-        if capabilities::is_rgroups(leaver) && (finishing || self.acts(cx.local())) {
+        if capabilities::is_rgroups(leaver) && (finishing || self.is_acting_coordinator(cx.local()))
+        {
             cx.send_down(LeaveNotice::Queued.to(leaver));
         }
     }
 
-    /// LEAVE_RSP.
-    pub(super) fn receive_leave_answer(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
+    /// Handles LEAVE_RSP.
+    pub(super) fn receive_leave_response(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         match LeaveNotice::read(&msg.body) {
             Some(LeaveNotice::Queued) => self.keep_waiting(cx),
             Some(LeaveNotice::Acknowledged) => {
@@ -201,7 +213,7 @@ impl Gms {
     }
 
     fn keep_waiting(&mut self, cx: &Cx<'_>) {
-        if let Role::Leaving(leave @ Leave { step: Step::Asked { .. }, .. }) = &mut self.role {
+        if let Role::Leaving(leave @ Leave { step: Step::Requested { .. }, .. }) = &mut self.role {
             leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         }
     }
@@ -209,13 +221,13 @@ impl Gms {
     fn receive_dismissal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.role {
             Role::Leaving(_) => self.confirm_leave(src, cx),
-            // Another member had us let go: our application took nothing of what it sent. The
-            // others go on without us, and a merge brings us back.
+            // Another member had this one removed because the application consumed none of its
+            // messages. The others continue without this member until a merge brings it back.
             Role::Member | Role::Coordinator if self.is_member(src) => {
-                self.counters.let_go += 1;
+                self.counters.forced_leaves += 1;
                 acknowledge(src, cx);
-                let reason = "the coordinator let this member go at the request of one that waited \
-                              too long for credit";
+                let reason = "the coordinator removed this member at the request of a sender that \
+                              timed out waiting for its credit";
                 cx.notify_app(AppEvent::Rejoining { reason: reason.into() });
             }
             Role::Idle
@@ -228,21 +240,21 @@ impl Gms {
         }
     }
 
-    /// The request is repeated, or the time is over: then we go without an answer, and the others
-    /// find out by failure detection.
+    /// Retransmits the request or, at the timeout, leaves without confirmation. Failure detection
+    /// then notifies the other members.
     pub(super) fn leave_timer(&mut self, cx: &mut Cx<'_>) {
         let again_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
         match leave.step {
-            Step::FinishingView => self.ask_to_leave_now(cx),
-            Step::Asked { .. } if cx.now >= leave.give_up_at => self.finish(false, cx),
-            Step::Asked { of, fanout, .. } => {
-                leave.step = Step::Asked { of, again_at, fanout: fanout.saturating_mul(2) };
-                self.ask_again(of, fanout, cx);
+            Step::FinishingView => self.request_leave_now(cx),
+            Step::Requested { .. } if cx.now >= leave.give_up_at => self.finish(false, cx),
+            Step::Requested { target, fanout, .. } => {
+                leave.step = Step::Requested { target, again_at, fanout: fanout.saturating_mul(2) };
+                self.resend_leave(target, fanout, cx);
                 self.arm_leave_timer(cx);
             }
-            Step::Answering { .. } => {
-                leave.step = Step::Answering { again_at };
+            Step::Responding { .. } => {
+                leave.step = Step::Responding { again_at };
                 for m in self.dismissals.waiting(cx.now) {
                     cx.send_down(payload::leave_response(m));
                 }
@@ -252,17 +264,19 @@ impl Gms {
         }
     }
 
-    /// Repeats the request to the first `fanout` members that may stay, because `of` may be gone
-    /// itself, and to the other leavers, which must not wait for this member.
-    fn ask_again(&mut self, of: Uuid, fanout: usize, cx: &mut Cx<'_>) {
+    /// Retransmits the request to the first `fanout` members that are not known to be departing,
+    /// because `target` may be gone itself, and to the other leavers, which must not wait for this
+    /// member.
+    fn resend_leave(&mut self, target: Uuid, fanout: usize, cx: &mut Cx<'_>) {
         let local = cx.local();
         let members = self.latest().map_or(&[][..], |v| &v.members);
-        let staying = members.iter().copied().filter(|m| *m != local && !self.requests.goes(*m));
+        let staying =
+            members.iter().copied().filter(|m| *m != local && !self.requests.is_departing(*m));
         let targets: BTreeSet<Uuid> =
-            staying.take(fanout).chain(self.requests.leavers()).chain([of]).collect();
+            staying.take(fanout).chain(self.requests.leavers()).chain([target]).collect();
         let Role::Leaving(leave) = &mut self.role else { return };
         for m in targets {
-            leave.told.insert(m);
+            leave.notified.insert(m);
             send_request(m, payload::leave_retry, cx);
         }
     }
@@ -280,7 +294,7 @@ fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
     cx.send_down(request);
 }
 
-/// Tells `to` that this member needs no further answer. Java members are not told.
+/// Notifies `to` that this member needs no further response. Sends nothing to JGroups members.
 fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
     if to != cx.local() && capabilities::is_rgroups(to) {
         cx.send_down(LeaveNotice::Acknowledged.to(to));

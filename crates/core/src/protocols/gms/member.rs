@@ -1,10 +1,10 @@
-//! What every member does with views: takes those that are newer and contain it, installs them,
-//! acknowledges them, and helps whoever has missed one.
+//! View handling common to all members: accepts newer views that contain this member, installs and
+//! acknowledges them, and sends views to members that missed one.
 
 use super::last_merge::may_hide_a_merge;
-use super::payload::{Announced, Misfit};
+use super::payload::{Announced, DeltaError};
 use super::view_recovery::ViewRecovery;
-use super::{CURIOUS, Gms, MAX_EXCLUDED, Role, payload};
+use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
@@ -17,27 +17,27 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The whole view is asked for at most this often: a burst of differences is one gap.
-const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// Minimum interval between requests for the full view. A burst of deltas indicates only one gap.
+const VIEW_REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What happens to the multicast windows when a view is installed.
+/// How the multicast windows are updated when a view is installed.
 #[derive(Debug)]
 pub(super) enum Windows {
-    /// They follow the members.
+    /// Windows are created and removed to match the membership.
     Follow,
-    /// A joiner learns where everybody is.
+    /// A joiner initializes its windows from this digest.
     Set(Digest),
-    /// Merged members jump to where the others are.
+    /// The windows of members from other subgroups advance to this digest.
     Merge(Digest),
 }
 
-/// Whether `m` and this member were together all the time before the merge: their windows go on
-/// where they are, for neither has discarded what the other may still lack. To jump forward would
-/// lose what one of them sent and the other has not received yet.
+/// Returns whether `m` and this member were in the same partition throughout the time before the
+/// merge. If so, the window continues unchanged, because neither has purged messages that the other
+/// may lack. Advancing it would lose messages that were sent but not yet received.
 ///
-/// This member may be listed under a view that it has missed. The others take it for one of them all the
-/// same, and so it is, unless it was dropped and merged again unawares. That takes two views, and an
-/// earlier merge to which it has contributed (`missed_merges`).
+/// This member may be listed in a subgroup whose view it missed. The others still treat it as part
+/// of that subgroup, which is correct unless it was excluded and merged back without noticing. That
+/// requires two views, and an earlier merge to which it contributed (`missed_merges`).
 fn stayed_together(
     m: Uuid,
     local: Uuid,
@@ -54,10 +54,12 @@ fn stayed_together(
         && merged.subgroups.iter().filter(|s| s.contains(local)).all(continues)
 }
 
-/// Whether an ordinary view continues another one than ours. What continues ours begins with one of our
-/// members, because joiners come last, and has them in our order. (A coordinator of JGroups may order as
-/// it likes.) A merge that went on without us made the other, and only a merge brings us there.
-fn continues_another(view: &View, ours: &View) -> bool {
+/// Returns whether the non-merged `view` descends from a view other than `ours`.
+///
+/// Joiners are appended, so a successor of `ours` starts with one of its members and preserves
+/// their order. (A JGroups coordinator may use any order.) Any other view stems from a merge that
+/// did not include this member, which can only enter it through another merge.
+fn diverges_from(view: &View, ours: &View) -> bool {
     let common = || view.members.iter().filter(|m| ours.contains(**m));
     let in_our_order = ours.members.iter().filter(|m| view.contains(**m)).eq(common());
     let follows = ours.contains(view.coordinator()) && in_our_order;
@@ -65,11 +67,11 @@ fn continues_another(view: &View, ours: &View) -> bool {
 }
 
 impl Gms {
-    /// VIEW.
+    /// Handles VIEW.
     pub(super) fn receive_view(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         let Some(current) = self.latest().cloned() else {
-            // A joiner that gets the view before JOIN_RSP has no digest for it yet.
-            return self.view_before_answer(src, cx);
+            // A joiner that receives the view before JOIN_RSP has no digest for it yet.
+            return self.view_before_response(src, cx);
         };
         let Some(announced) = payload::read_view(&msg.body) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
@@ -84,12 +86,12 @@ impl Gms {
         if self.was_missed_here(src, &announced, cx.local()) {
             return self.announce_above(id.id, cx);
         }
-        if id.id <= current.id.id && !self.takes_the_place_of_waiting(&announced) {
-            // Sent again because our acknowledgement is missing.
+        if id.id <= current.id.id && !self.replaces_pending(&announced) {
+            // The view was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
                 cx.send_down(payload::view_ack(src));
             }
-            return self.show_missed_view(src, &announced, cx);
+            return self.send_missed_view(src, &announced, cx);
         }
         if !current.contains(src) {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
@@ -97,7 +99,7 @@ impl Gms {
         self.highest_id = self.highest_id.max(id.id);
         let (view, digest) = match announced {
             Announced::Full(view, _)
-                if self.brings_back_the_excluded(&view) || continues_another(&view, &current) =>
+                if self.contains_excluded_member(&view) || diverges_from(&view, &current) =>
             {
                 return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
@@ -106,7 +108,7 @@ impl Gms {
                     && view.contains(src)
                     && may_hide_a_merge(&current, &view) =>
             {
-                return self.ask_for_view(src, cx);
+                return self.request_full_view(src, cx);
             }
             Announced::Full(view, digest) => (view, digest),
             #[cfg(feature = "mutants")]
@@ -115,37 +117,38 @@ impl Gms {
                 (view, None)
             }
             Announced::Delta(change) => match change.apply(&current) {
-                // The coordinator took a former member for a new one. It must return by a merge.
+                // The coordinator treated a former member as a new one. It must return by a merge.
                 Ok(view) if view.members.iter().any(|m| self.excluded_by_merge.contains(m)) => {
                     return cx.drop_from_peer(DropReason::Stale, Some(src));
                 }
                 Ok(view) => (view, None),
-                Err(Misfit::WrongBase) => return self.ask_for_view(src, cx),
-                Err(Misfit::Nonsense) => {
+                Err(DeltaError::WrongBase) => return self.request_full_view(src, cx),
+                Err(DeltaError::InvalidMembership) => {
                     return cx.drop_from_peer(DropReason::Malformed, Some(src));
                 }
             },
         };
-        self.take_view(src, view, digest, cx);
+        self.accept_view(src, view, digest, cx);
     }
 
-    /// Whether an ordinary view contains somebody that a view of ours has excluded. It then continues
-    /// another view than ours, of a part of the group that we were in as well: our windows of that
-    /// member are gone, and only a merge brings the digest for new ones. Until then we stay where we
-    /// are, and MERGE3 sees the difference.
-    fn brings_back_the_excluded(&self, view: &View) -> bool {
+    /// Returns whether the non-merged `view` contains a member that an earlier local view excluded.
+    ///
+    /// Such a view descends from the view of another partition that also listed this member. The
+    /// local window for the excluded member is gone, and only a merge provides the digest for a new
+    /// one. Until then this member keeps its view, and MERGE3 detects the difference.
+    fn contains_excluded_member(&self, view: &View) -> bool {
         !view.is_merge()
             && view.members.iter().any(|m| self.excluded.contains(m) || self.is_frozen(*m))
     }
 
-    fn take_view(&mut self, src: Uuid, view: View, digest: Option<Digest>, cx: &mut Cx<'_>) {
+    fn accept_view(&mut self, src: Uuid, view: View, digest: Option<Digest>, cx: &mut Cx<'_>) {
         if !view.contains(cx.local()) {
             if matches!(self.role, Role::Leaving(_)) {
                 cx.send_down(payload::view_ack(src));
                 return self.confirm_leave(src, cx);
             }
-            // The others are wrong about us, and a merge will show it. Nothing else would: the
-            // rest of the group lives on without us.
+            // The others have excluded this member wrongly and continue without it. Only a merge
+            // can correct that.
             self.counters.views_refused += 1;
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
@@ -160,15 +163,15 @@ impl Gms {
         let view = Arc::new(view);
         let ack_to = view.contains(src).then_some(src);
         if ack_to.is_none() {
-            // After the installation there would be no connection to the sender any more.
+            // Acknowledge first, because installing the view closes the connection to the sender.
             cx.send_down(payload::view_ack(src));
         }
         self.adopt(view, windows, src, ack_to, cx);
     }
 
-    /// A difference to a view that we do not have: its sender knows the whole.
-    fn ask_for_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        if self.view_asked_at.is_some_and(|at| cx.now.since(at) < ASK_INTERVAL) {
+    /// Requests the full view from `src`, whose announcement does not follow the local view.
+    fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        if self.view_asked_at.is_some_and(|at| cx.now.since(at) < VIEW_REQUEST_INTERVAL) {
             return;
         }
         self.view_asked_at = Some(cx.now);
@@ -178,19 +181,21 @@ impl Gms {
         });
     }
 
-    /// GET_CURRENT_VIEW.
+    /// Handles GET_CURRENT_VIEW.
     pub(super) fn receive_view_request(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         let Some(view) = self.latest().cloned().filter(|v| v.contains(src)) else {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         };
         let theirs = payload::read_view_id(&msg.body);
         if theirs.is_none_or(|theirs| theirs.id < view.id.id) {
-            self.send_whole_view(src, theirs.map(|id| id.id), cx);
+            self.send_full_view(src, theirs.map(|id| id.id), cx);
         }
     }
 
-    /// Installs `view` (see also [`Gms::adopt`]): the windows first, then the view down and up, then what its members sent
-    /// too early, then the acknowledgement. The one place where a view takes effect.
+    /// Installs `view`. This is the only place where a view takes effect; see also [`Gms::adopt`].
+    ///
+    /// The order is: update the windows, raise the view down and up the stack, release the held
+    /// unicasts of its members, send the acknowledgement.
     pub(super) fn install(
         &mut self,
         view: Arc<View>,
@@ -199,34 +204,37 @@ impl Gms {
         cx: &mut Cx<'_>,
     ) {
         assert!(view.contains(cx.local()), "a member installs only views that contain it");
-        debug_assert!(self.pending.is_none(), "what waited is replaced by what is installed");
+        debug_assert!(self.pending.is_none(), "the pending view must be taken first");
         self.start = self.start_of(&view, &windows, cx);
         let previous = self.view.replace(Arc::clone(&view));
         if let Some(previous) = previous.as_deref() {
             self.check_synchrony(previous, &view, cx);
         }
-        assert!(previous.as_deref().is_none_or(|p| p.id.id < view.id.id), "view numbers only grow");
+        assert!(
+            previous.as_deref().is_none_or(|p| p.id.id < view.id.id),
+            "view numbers must increase"
+        );
         self.counters.views += 1;
         self.highest_id = self.highest_id.max(view.id.id);
         self.view_asked_at = None;
-        self.curiosity = ViewRecovery::default();
-        cx.disarm(CURIOUS);
+        self.recovery = ViewRecovery::default();
+        cx.disarm(VIEW_RECOVERY);
         if self.acks.as_ref().is_some_and(|a| a.view != view.id) {
             self.end_round(cx);
         }
-        // What we contributed to a merge is not our view any more.
+        // The view that this member contributed to the merge is now outdated.
         if self.merging.is_some() {
             self.cancel_merge(cx);
         }
         if view.is_merge() {
-            // Whoever is excluded from now on is not about to come back with this merge.
+            // A member excluded from now on cannot return through this merge.
             self.merge_expected_until = Time::ZERO;
         }
         self.acks_owed.retain(|m, _| view.contains(*m));
         match &windows {
-            Windows::Follow => self.welcomes.retain(|m, _| view.contains(*m)),
-            // The windows are not those that the joiners were told of.
-            Windows::Set(_) | Windows::Merge(_) => self.welcomes.clear(),
+            Windows::Follow => self.joiner_digests.retain(|m, _| view.contains(*m)),
+            // The digests sent to joiners no longer match the windows.
+            Windows::Set(_) | Windows::Merge(_) => self.joiner_digests.clear(),
         }
         self.repaired = false;
         self.note_excluded(previous.as_deref(), &view, cx.local());
@@ -236,13 +244,13 @@ impl Gms {
             Windows::Set(digest) => cx.raise(Dir::Down, StabilityEvent::SetDigest(digest)),
             Windows::Merge(digest) => {
                 let missed = core::mem::take(&mut self.contributions) > 1;
-                let (together, apart): (Vec<_>, Vec<_>) = digest.iter().partition(|(m, _)| {
+                let (together, reunited): (Vec<_>, Vec<_>) = digest.iter().partition(|(m, _)| {
                     previous
                         .as_deref()
                         .is_some_and(|p| stayed_together(*m, cx.local(), p, &view, missed))
                 });
-                cx.raise(Dir::Down, StabilityEvent::MergeDigest(apart.into_iter().collect()));
-                cx.raise(Dir::Down, StabilityEvent::SentSoFar(together.into_iter().collect()));
+                cx.raise(Dir::Down, StabilityEvent::MergeDigest(reunited.into_iter().collect()));
+                cx.raise(Dir::Down, StabilityEvent::HighestSent(together.into_iter().collect()));
             }
         }
         cx.raise(Dir::Down, MembershipEvent::View(Arc::clone(&view)));
@@ -254,12 +262,12 @@ impl Gms {
         if let Some(to) = ack_to {
             cx.send_down(payload::view_ack(to));
         }
-        // Members that did not know us may not know where we are either (WIRE 34.31).
+        // Members that did not know this one may not know its physical address either.
         if previous.is_none() || view.is_merge() {
             cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
-        self.answer_joiners(&view, cx);
-        self.forgive_silent();
+        self.respond_to_joiners(&view, cx);
+        self.unsuspect_blockers();
         self.requests_after(&view, cx);
         self.role_after(&view, cx);
         self.thaw(cx);
@@ -291,8 +299,8 @@ impl Gms {
         self.enter(if first { Role::Coordinator } else { Role::Member }, cx);
     }
 
-    /// The requests that the view fulfilled are done. Joiners ask the new coordinator themselves;
-    /// leavers may be gone before they can, so what we know of them is passed on (BEHAVIOURS G05).
+    /// Removes the requests that `view` fulfils. Joiners retry with a new coordinator themselves,
+    /// but leavers may be gone before they can, so known leaves are forwarded.
     fn requests_after(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.requests.installed(view);
         self.dismissals.installed(view, cx.now);
@@ -301,7 +309,7 @@ impl Gms {
         for m in view.members.iter().filter(|m| view.reunites(local, **m)) {
             self.requests.unsuspect(*m);
         }
-        let acting = self.requests.first_staying(view, None);
+        let acting = self.requests.first_surviving(view, None);
         // A joiner that waited during a merge may have joined another subgroup, whose members would
         // deliver its messages again. One that still wants to join repeats its request.
         if acting != Some(local) || view.is_merge() {
@@ -311,8 +319,8 @@ impl Gms {
             return;
         }
         if let Some(coordinator) = acting.filter(|_| view.is_merge()) {
-            let told: Vec<Uuid> = self.requests.leavers().collect();
-            for leaver in told {
+            let leavers: Vec<Uuid> = self.requests.leavers().collect();
+            for leaver in leavers {
                 cx.send_down(payload::leave_request(coordinator, leaver));
             }
         }

@@ -1,12 +1,12 @@
-//! Merging, as the leader: asks the speakers of all parts for their views and digests, makes one
-//! view of the answers, hands it back to them. Each speaker installs it in its own part
-//! ([`super::subgroup`]), because only there its multicasts are understood.
+//! The merge leader: requests the view and digest of each partition from its representative,
+//! combines the responses into one view, and sends that view back. Each representative installs it
+//! in its own partition ([`super::subgroup`]), because only those members accept its multicasts.
 //!
-//! Whoever does not answer is left out and merged in a later round. Every member that takes part
-//! gives up by its own clock, so a leader that dies blocks nobody (BEHAVIOURS G04).
+//! A partition that does not respond is left out and merged in a later round. Every participant has
+//! its own timeout, so a leader that crashes blocks no other member.
 
-use super::merge_plan::Part;
-use super::subgroup::{Contribution, answer_to};
+use super::merge_plan::Partition;
+use super::subgroup::{Contribution, build_merge_response};
 use super::{Gms, MERGE, Role, merge_plan, payload};
 use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
@@ -17,32 +17,33 @@ use crate::{
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// A merge that this member takes part in.
+/// A merge in which this member participates.
 #[derive(Debug)]
 pub(super) struct Merging {
     pub(super) id: MergeId,
     pub(super) leader: Uuid,
-    /// What our part contributes.
+    /// The contribution of the local partition.
     pub(super) contribution: Contribution,
-    /// If we lead: what the others contributed.
+    /// The leader's state, if this member leads the merge.
     pub(super) lead: Option<Lead>,
-    /// Then this merge is given up.
+    /// When the merge is cancelled.
     pub(super) give_up_at: Time,
 }
 
-/// What the leader has and waits for.
+/// The responses that the merge leader has collected and still awaits.
 #[derive(Debug)]
 pub(super) struct Lead {
     awaited: BTreeSet<Uuid>,
-    answers: BTreeMap<Uuid, (View, Digest)>,
-    /// Who was asked, other than the leader itself.
+    responses: BTreeMap<Uuid, (View, Digest)>,
+    /// The representatives that were sent a request. Excludes the leader.
     asked: Vec<Uuid>,
     until: Time,
 }
 
 impl Gms {
-    /// MERGE3 found these different views, by the member that told each, and which of them others
-    /// announced.
+    /// Starts a merge if this member is its leader. `views` are the differing views that MERGE3
+    /// collected, each with the member that reported it. `announced` are the view ids that other
+    /// members announced.
     pub(super) fn merge(
         &mut self,
         views: &[(Uuid, View)],
@@ -51,67 +52,73 @@ impl Gms {
     ) {
         let local = cx.local();
         let Some(own) = self.view.clone().filter(|_| self.in_group()) else { return };
-        // A view that is being installed looks like a difference; MERGE3 comes again if it is one.
+        // A view that is being installed looks like a partition. MERGE3 reports a real one again.
         if self.merging.is_some() || self.acks.is_some() || self.pending.is_some() {
             return;
         }
         let others = views.iter().filter(|(m, _)| *m != local).cloned();
         let reports: Vec<(Uuid, View)> = others.chain([(local, View::clone(&own))]).collect();
-        let parts = merge_plan::parts(&reports, announced);
-        if parts.len() < 2 || merge_plan::leader(&parts) != Some(local) {
+        let partitions = merge_plan::partitions(&reports, announced);
+        if partitions.len() < 2 || merge_plan::leader(&partitions) != Some(local) {
             return;
         }
-        if !self.repair(&own, &parts, cx) {
-            self.lead(&parts, cx);
+        if !self.resend_missed_view(&own, &partitions, cx) {
+            self.lead(&partitions, cx);
         }
     }
 
-    /// If all others merely missed our view, they are sent it once; no merge is needed for that
-    /// (BEHAVIOURS G06). Whether that was so.
-    fn repair(&mut self, own: &View, parts: &[Part], cx: &mut Cx<'_>) -> bool {
+    /// Retransmits the installed view, once, if all other partitions merely missed it and need no
+    /// merge. Returns whether it did.
+    fn resend_missed_view(
+        &mut self,
+        own: &View,
+        partitions: &[Partition],
+        cx: &mut Cx<'_>,
+    ) -> bool {
         let local = cx.local();
-        let behind = |p: &&Part| {
+        let behind = |p: &&Partition| {
             p.view.id.id < own.id.id
                 && p.view.contains(local)
                 && p.members.iter().all(|m| own.contains(*m))
         };
-        let others: Vec<&Part> = parts.iter().filter(|p| p.speaker != local).collect();
+        let others: Vec<&Partition> =
+            partitions.iter().filter(|p| p.representative != local).collect();
         let possible = own.coordinator() == local && !self.repaired;
         if !possible || !others.iter().all(behind) {
             return false;
         }
         self.repaired = true;
-        cx.trace(|| Trace::Merge { step: "view sent again" });
+        cx.trace(|| Trace::Merge { step: "view retransmitted" });
         for m in others.iter().flat_map(|p| p.members.iter().copied()) {
-            self.send_whole_view(m, None, cx);
+            self.send_full_view(m, None, cx);
         }
         true
     }
 
-    fn lead(&mut self, parts: &[Part], cx: &mut Cx<'_>) {
+    fn lead(&mut self, partitions: &[Partition], cx: &mut Cx<'_>) {
         let local = cx.local();
         self.merge_counter = self.merge_counter.wrapping_add(1);
         let id = MergeId { initiator: local.into(), id: self.merge_counter };
         self.counters.merges_started += 1;
         cx.trace(|| Trace::Merge { step: "started" });
         let mut own: Vec<Uuid> = Vec::new();
-        for p in parts {
-            if p.speaker == local {
+        for p in partitions {
+            if p.representative == local {
                 own.clone_from(&p.members);
             } else {
-                cx.send_down(payload::merge_request(p.speaker, &id, local, &p.members));
+                cx.send_down(payload::merge_request(p.representative, &id, local, &p.members));
             }
         }
         let lead = Lead {
-            awaited: parts.iter().map(|p| p.speaker).collect(),
-            answers: BTreeMap::new(),
-            asked: parts.iter().map(|p| p.speaker).filter(|s| *s != local).collect(),
+            awaited: partitions.iter().map(|p| p.representative).collect(),
+            responses: BTreeMap::new(),
+            asked: partitions.iter().map(|p| p.representative).filter(|s| *s != local).collect(),
             until: cx.now + self.config.merge_timeout,
         };
         self.contribute(id, local, &own, Some(lead), cx);
     }
 
-    /// All messages of merges.
+    /// Dispatches a merge-related message.
     pub(super) fn receive_merge(
         &mut self,
         src: Uuid,
@@ -138,7 +145,7 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
         match h.kind {
-            GmsKind::MergeRsp => self.receive_answer(src, h.merge_rejected, msg, cx),
+            GmsKind::MergeRsp => self.receive_merge_response(src, h.merge_rejected, msg, cx),
             GmsKind::InstallMergeView => self.receive_merged_view(src, msg, cx),
             GmsKind::CancelMerge => self.receive_cancellation(src, cx),
             GmsKind::JoinReq
@@ -156,48 +163,59 @@ impl Gms {
         }
     }
 
-    /// MERGE_RSP.
-    fn receive_answer(&mut self, src: Uuid, rejected: bool, msg: &Message, cx: &mut Cx<'_>) {
-        let answer = payload::read_merge_data(&msg.body).filter(|(v, _)| v.contains(src));
-        if answer.is_none() && !rejected {
+    /// Handles MERGE_RSP.
+    fn receive_merge_response(
+        &mut self,
+        src: Uuid,
+        rejected: bool,
+        msg: &Message,
+        cx: &mut Cx<'_>,
+    ) {
+        let response = payload::read_merge_data(&msg.body).filter(|(v, _)| v.contains(src));
+        if response.is_none() && !rejected {
             cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        self.take_answer(src, answer.filter(|_| !rejected), cx);
+        self.record_merge_response(src, response.filter(|_| !rejected), cx);
     }
 
-    /// A part has contributed, or (`None`) will not.
-    pub(super) fn take_answer(
+    /// Records the contribution of a partition, or with `None` that it will not contribute.
+    pub(super) fn record_merge_response(
         &mut self,
-        speaker: Uuid,
-        answer: Option<(View, Digest)>,
+        representative: Uuid,
+        response: Option<(View, Digest)>,
         cx: &mut Cx<'_>,
     ) {
         let Some(lead) = self.merging.as_mut().and_then(|m| m.lead.as_mut()) else { return };
-        if !lead.awaited.remove(&speaker) {
-            return cx.drop_from_peer(DropReason::Stale, Some(speaker));
+        if !lead.awaited.remove(&representative) {
+            return cx.drop_from_peer(DropReason::Stale, Some(representative));
         }
-        if let Some(answer) = answer {
-            lead.answers.insert(speaker, answer);
+        if let Some(response) = response {
+            lead.responses.insert(representative, response);
         }
         if lead.awaited.is_empty() {
             self.conclude(cx);
         }
     }
 
-    /// Everybody has answered, or the time is over: merges those who did.
+    /// Merges the partitions that responded. Called when all have responded or the wait has timed
+    /// out.
     fn conclude(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(merging) = self.merging.as_mut() else { return };
         let Some(lead) = merging.lead.as_mut() else { return };
         let above = self.highest_id;
-        let enough = lead.answers.len() >= 2 && lead.answers.contains_key(&local);
+        let enough = lead.responses.len() >= 2 && lead.responses.contains_key(&local);
         let result = enough
-            .then(|| merge_plan::combine(local, &lead.answers, above, |m| self.requests.goes(m)))
+            .then(|| {
+                merge_plan::combine(local, &lead.responses, above, |m| {
+                    self.requests.is_departing(m)
+                })
+            })
             .flatten();
         let Some((view, digest)) = result else { return self.cancel_merge(cx) };
         for m in &lead.asked {
-            let (id, answered) = (&merging.id, lead.answers.contains_key(m));
-            let takes_part = answered && view.contains(*m);
+            let (id, responded) = (&merging.id, lead.responses.contains_key(m));
+            let takes_part = responded && view.contains(*m);
             self.counters.merge_digests += u64::from(takes_part);
             cx.send_down(match takes_part {
                 true => payload::merge_installation(*m, id, &view, &digest),
@@ -207,7 +225,7 @@ impl Gms {
         self.install_merged(view, digest, cx);
     }
 
-    /// Gives the merge up, and tells those who were asked if we lead it.
+    /// Cancels the merge. The leader also notifies the representatives.
     pub(super) fn cancel_merge(&mut self, cx: &mut Cx<'_>) {
         let Some(merging) = self.merging.take() else { return };
         cx.disarm(MERGE);
@@ -218,7 +236,7 @@ impl Gms {
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
     }
 
-    /// CANCEL_MERGE.
+    /// Handles CANCEL_MERGE.
     fn receive_cancellation(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.merging.as_ref().is_some_and(|m| m.leader == src) {
             true => self.cancel_merge(cx),
@@ -226,7 +244,7 @@ impl Gms {
         }
     }
 
-    /// A wait of the merge is over.
+    /// Handles the expiry of one of the merge timeouts.
     pub(super) fn merge_timer(&mut self, cx: &mut Cx<'_>) {
         let Some(merging) = &self.merging else { return };
         if cx.now >= merging.give_up_at {
@@ -251,7 +269,7 @@ impl Gms {
         cx.arm(MERGE, first);
     }
 
-    /// MERGE_REQ: the leader of a merge asks for our part.
+    /// Handles MERGE_REQ, with which the merge leader requests the local partition's contribution.
     fn receive_merge_request(&mut self, src: Uuid, id: &MergeId, msg: &Message, cx: &mut Cx<'_>) {
         match &self.merging {
             Some(m) if m.id == *id => return cx.drop_from_peer(DropReason::Duplicate, Some(src)),
@@ -261,7 +279,8 @@ impl Gms {
         let able = matches!(self.role, Role::Member | Role::Coordinator);
         let members = payload::read_members(&msg.body).unwrap_or_default();
         if busy || !able || !members.contains(&cx.local()) || src == cx.local() {
-            // JGroups says nothing when it is busy, and the leader waits in vain.
+            // A busy JGroups member does not respond, which leaves the leader waiting for its
+            // timeout.
             cx.trace(|| Trace::Merge { step: "rejected" });
             return cx.send_down(payload::merge_rejection(src, id));
         }
@@ -269,15 +288,15 @@ impl Gms {
         self.contribute(id.clone(), src, &members, None, cx);
     }
 
-    /// Sends what our part contributes to the leader, which may be this member.
-    pub(super) fn hand_in(&mut self, view: View, digest: Digest, cx: &mut Cx<'_>) {
+    /// Submits the local partition's contribution to the leader, which may be this member.
+    pub(super) fn submit_contribution(&mut self, view: View, digest: Digest, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(merging) = self.merging.as_ref() else { return };
         if merging.leader == local {
-            self.take_answer(local, Some((view, digest)), cx);
+            self.record_merge_response(local, Some((view, digest)), cx);
         } else {
             self.counters.merge_digests += 1;
-            cx.send_down(answer_to(merging, &view, &digest));
+            cx.send_down(build_merge_response(merging, &view, &digest));
         }
     }
 }

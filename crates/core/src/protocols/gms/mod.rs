@@ -1,17 +1,24 @@
-//! GMS: group membership. Joins, lets in, excludes whom failure detection suspects, leaves, merges.
+//! GMS: group membership. Handles joins, leaves, the exclusion of suspected members, and merges.
 //!
-//! There is no election: the first member of the view that stays is the coordinator, and everybody
-//! computes that from the same view. The coordinator turns all requests that wait into one view,
-//! installs it, multicasts it and collects acknowledgements before it makes the next one. A member
-//! takes a view by its number alone, and only if it is in it. Wrong or late messages of peers are
-//! dropped and counted; what a peer does not answer ends by time.
+//! There is no election. The coordinator is the first member of the view that is neither leaving
+//! nor suspected, and every member derives that from the same view. The coordinator combines all
+//! queued requests into one view, installs it, multicasts it, and collects acknowledgements before
+//! it creates the next. A member accepts a view by its view number alone, and only if the view
+//! contains it. Invalid or stale messages are dropped and counted, and every wait for a peer has a
+//! timeout.
 //!
-//! One file per concern: [`batches`], [`joining`] (the client, with
-//! [`join_history`]), [`coordinator`] (requests, views,
-//! acknowledgements), [`member`] (views received and installed), [`last_merge`] (for those who missed it), [`leaving`] (with [`dismissals`]), [`merging`] (with
-//! [`merge_plan`] and [`subgroup`]), [`requests`], [`holding`] (unicasts that come too early),
-//! [`pending`] (views that wait for tail repair), [`synchrony`] (views that are installed by all
-//! together), [`stream`] (views that overtake multicasts), [`payload`] (messages).
+//! - [`joining`], [`join_history`]: the client side of a join.
+//! - [`coordinator`], [`requests`]: queueing requests, creating views, collecting acknowledgements.
+//! - [`member`]: receiving and installing views.
+//! - [`view_recovery`], [`last_merge`], [`succession`]: recovery from missed views.
+//! - [`leaving`], [`dismissals`]: leaving the group.
+//! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
+//! - [`pending`]: views that wait for tail repair.
+//! - [`synchrony`]: view synchrony.
+//! - [`stream`]: views that overtake multicasts.
+//! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
+//!   view.
+//! - [`payload`]: message encoding.
 
 mod batches;
 mod coordinator;
@@ -35,7 +42,7 @@ mod synchrony;
 mod tests;
 mod view_recovery;
 
-use self::batches::{drop_multicasts, is_of_another_site};
+use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
 use self::dismissals::Dismissals;
 pub(crate) use self::holding::cost as holding_cost;
@@ -62,72 +69,78 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 attributes! {
-    /// Membership: joins, leaves, views and merges (JGroups `GMS`).
+    /// Group membership: joins, leaves, views and merges (JGroups `GMS`).
     pub struct GmsConfig for "GMS" {
-        /// How long a coordinator may take to answer a request to join. Default 2 s; the udp preset
-        /// uses 1 s.
+        /// How long a joining member waits for the coordinator's response. Default 2 s; the udp
+        /// preset uses 1 s.
         join_timeout: Duration = Duration::from_secs(2),
-        /// How long a leaving member waits for an answer. Default 1 s. The wait restarts when another
-        /// member takes over or reports the request as queued, up to five times this value in total.
+        /// How long a leaving member waits for a response. Default 1 s. The wait restarts when
+        /// another member takes over or reports the request as queued, up to five times this value
+        /// in total.
         leave_timeout: Duration = Duration::from_secs(1),
-        /// How long the leader of a merge waits for the subgroups; they wait half as long for their
-        /// members, and a merge that takes twice as long is given up. Default 5 s.
+        /// How long the merge leader waits for the subgroups. Each subgroup waits half as long for
+        /// its members, and a merge is cancelled after twice this time. Default 5 s.
         merge_timeout: Duration = Duration::from_secs(5),
-        /// How long the coordinator waits for the members to acknowledge a view before it goes on.
+        /// How long the coordinator waits for the members to acknowledge a view before it proceeds.
         /// Default 2 s.
         view_ack_collection_timeout: Duration = Duration::from_secs(2),
-        /// After this many unanswered requests to join a member forms a group of its own, to be
-        /// merged later; 0: never. Where a coordinator answers discovery itself, the join fails
-        /// instead, after 30 s at the earliest. Default 10. A coordinator that only others call one
-        /// is asked twice.
+        /// Number of unanswered join requests after which a member forms its own group, to be
+        /// merged later; 0 means unlimited. Default 10. If a coordinator responds to discovery
+        /// itself, the join fails instead, after at least 30 s. A coordinator that is only reported
+        /// by other members is tried twice.
         max_join_attempts: u32 = 10,
-        /// How long to look for a group that lets this member in before the join fails, where it is
-        /// not to form one of its own. Default 0: it forms one when it finds none.
+        /// If not 0, the member never forms a new group, and the join fails if it finds no group to
+        /// join within this time. Default 0: the member forms a new group if it finds none.
         must_join_timeout: Duration = Duration::ZERO,
-        /// How long to wait before looking again when only other joiners were found. Default 100 ms.
+        /// Delay before discovery is repeated when it found only other joining members. Default 100
+        /// ms.
         all_clients_retry_timeout: Duration = Duration::from_millis(100),
-        /// How long the coordinator waits for more requests to put into the same view. Default 0:
-        /// what arrives in one turn, or while a view is being acknowledged, goes together anyway.
+        /// How long the coordinator waits for further requests to include in the same view.
+        /// Default 0. Requests that arrive in one turn, or while a view is being acknowledged, are
+        /// always combined.
         max_bundling_time: Duration = Duration::ZERO,
-        /// Whether views are announced as the difference to the last one. Default true.
+        /// Whether views are announced as a delta to the previous view. Default true.
         use_delta_views: bool = true,
-        /// How often an unanswered request to leave is repeated. Default 50 ms. Less than
-        /// `leave_timeout`: the answer is not reliable.
+        /// Interval at which an unanswered leave request is retransmitted. Default 50 ms. Keep it
+        /// below `leave_timeout`, because the response is sent unreliably.
         leave_retry_interval: Duration = Duration::from_millis(50),
-        /// Whether members that install the same two views one after the other deliver the same
-        /// between them, of every sender; see docs/guide/view-synchrony.md. In force where all members of
-        /// the new view want it. Needs NAKACK2. Default false; a stack with SEQUENCER wants it in any
-        /// case. Not in JGroups, which has FLUSH until version 4.
+        /// Whether members that install the same two consecutive views deliver the same multicasts
+        /// between them, from every sender; see docs/guide/view-synchrony.md. Applies only if all
+        /// members of the new view enable it. Requires NAKACK2. Default false; a stack with
+        /// SEQUENCER always enables it. Not in JGroups, which had FLUSH until version 4.
         view_synchrony: bool = false,
-        /// How long a silent member may hold up a synchronous change of the view before it is
-        /// suspected; after three times as long the view is installed without agreement. Default 5 s.
+        /// How long an unresponsive member may block a synchronous view change before it is
+        /// suspected. After three times this value, the view is installed without agreement.
+        /// Default 5 s.
         view_synchrony_timeout: Duration = Duration::from_secs(5),
-        /// How much may wait of one sender that is not in the view yet. Default 4M.
+        /// Maximum bytes of unicasts buffered from one sender that is not in the view yet. Default
+        /// 4M.
         max_held_bytes: ByteSize = ByteSize(4_000_000),
-        /// How much may wait of all such senders. Default 16M.
+        /// Maximum bytes of unicasts buffered from all senders that are not in the view yet.
+        /// Default 16M.
         max_held_bytes_total: ByteSize = ByteSize(16_000_000),
     }
 }
 
-/// What this member is doing. Which of [`Role::Member`] and [`Role::Coordinator`] it is follows from
-/// the installed view.
+/// The membership state of this member. The installed view decides between [`Role::Member`] and
+/// [`Role::Coordinator`].
 #[derive(Debug)]
 enum Role {
     /// Not connected.
     Idle,
-    /// Discovery is running. This and the next two end by the timer [`JOIN`] at the latest.
+    /// Discovery is running. The [`JOIN`] timer bounds this state and the next two.
     Discovering,
-    /// Only other joiners were found; discovery starts again soon.
+    /// Waiting to repeat discovery, which found no coordinator to join.
     Pausing,
-    /// `coordinator` was asked to let us in.
+    /// A join request was sent to `coordinator`.
     Joining { coordinator: Uuid },
-    /// In a view that somebody else leads.
+    /// In a view whose coordinator is another member.
     Member,
-    /// First in the view.
+    /// The first member of the view.
     Coordinator,
-    /// Asked to be let go.
+    /// A leave is in progress.
     Leaving(Leave),
-    /// Gone.
+    /// Has left the group.
     Left,
 }
 
@@ -137,59 +150,62 @@ const LEAVE: TimerKey = TimerKey(2);
 const BUNDLE: TimerKey = TimerKey(3);
 const MERGE: TimerKey = TimerKey(4);
 const HELD: TimerKey = TimerKey(5);
-const CURIOUS: TimerKey = TimerKey(6);
+const VIEW_RECOVERY: TimerKey = TimerKey(6);
 
-/// The protocol. See the module documentation.
+/// The GMS protocol. See the module documentation.
 #[derive(Debug)]
 pub struct Gms {
     config: GmsConfig,
     role: Role,
-    /// The installed view; what `Group::view` shows once this layer has returned.
+    /// The installed view. `Group::view` reflects it once this layer has returned.
     view: Option<Arc<View>>,
-    /// A newer one, accepted, that waits for tail repair.
+    /// A newer view that is accepted but waits for tail repair.
     pending: Option<Pending>,
     join: JoinHistory,
     requests: Requests,
     dismissals: Dismissals,
-    /// The merged view that was accepted last, for those who have missed it.
+    /// The last accepted merged view, kept for members that missed it.
     last_merge: Option<LastMerge>,
     stream: stream::Stream,
-    /// Acknowledgements of the view that this member announced last.
+    /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
-    /// As coordinator: the digests that joiners were given, until they acknowledge a view.
-    welcomes: BTreeMap<Uuid, Arc<Digest>>,
-    /// With view synchrony: where the installed view began, for those who join late.
+    /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
+    joiner_digests: BTreeMap<Uuid, Arc<Digest>>,
+    /// With view synchrony: the digest at the start of the installed view, for late join responses.
     start: Option<Digest>,
     /// The last view that was reported as not synchronous.
     unsynchronized: Option<ViewId>,
-    /// Joiners of a view of ours that waits: they are answered when it is installed.
-    unanswered: BTreeSet<Uuid>,
-    /// Suspects for nothing but that they hold up the view that waits.
-    silent: BTreeSet<Uuid>,
-    /// How many acknowledgements of earlier views members still owe.
+    /// Joiners in a pending view that this member created. Their responses are sent when it is
+    /// installed.
+    deferred_joiners: BTreeSet<Uuid>,
+    /// Members that are suspected only because they block the pending view.
+    blockers: BTreeSet<Uuid>,
+    /// The number of acknowledgements of earlier views that are outstanding from each member.
     acks_owed: BTreeMap<Uuid, u32>,
     merging: Option<Merging>,
     merge_counter: i32,
-    /// Until when a merge that this member was asked to contribute to may end.
+    /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
-    /// To how many merges it has contributed since it installed the view of one.
+    /// The number of merges that this member has contributed to since it last installed a merged
+    /// view.
     contributions: u64,
     held: Held,
     /// Members that a view excluded and no later one contains.
     excluded: BTreeSet<Uuid>,
-    /// Those of them that a merged view excluded whose coordinator, from another subgroup, never knew them.
+    /// The subset of `excluded` that was dropped by a merged view whose coordinator came from
+    /// another subgroup and never knew them.
     excluded_by_merge: BTreeSet<Uuid>,
-    /// When each of them first asked to join again.
+    /// When each excluded member first sent another join request.
     late_joins: BTreeMap<Uuid, Time>,
-    /// The highest view number heard of.
+    /// The highest view number seen.
     highest_id: u64,
-    /// As coordinator: whether the members know a view of ours that a difference can refer to.
+    /// As coordinator: whether the members have a view from this member that a delta can refer to.
     full_view_sent: bool,
-    /// When the whole view was last asked for.
+    /// When the full view was last requested.
     view_asked_at: Option<Time>,
-    /// Whether there may be a newer view than ours.
-    curiosity: ViewRecovery,
-    /// Within this view the announcement was repeated to members that had missed it.
+    /// State of the search for a missed view.
+    recovery: ViewRecovery,
+    /// Whether the installed view has already been retransmitted to members that missed it.
     repaired: bool,
     counters: Counters,
 }
@@ -203,19 +219,19 @@ struct Counters {
     held_dropped: u64,
     views_refused: u64,
     not_synchronous: u64,
-    /// How often this member was let go without having asked.
-    let_go: u64,
-    /// Digests that joiners were sent.
+    /// The number of leave responses received without having requested to leave.
+    forced_leaves: u64,
+    /// The number of digests sent to joiners.
     join_digests: u64,
-    /// Digests that merges took, of every kind.
+    /// The number of digests of any kind sent for merges.
     merge_digests: u64,
 }
 
-/// How many excluded members are remembered.
+/// Maximum number of excluded members that are tracked.
 const MAX_EXCLUDED: usize = 1024;
 
 impl Gms {
-    /// With these settings.
+    /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: GmsConfig) -> Self {
         let limits =
@@ -240,15 +256,15 @@ impl Gms {
             excluded: BTreeSet::new(),
             excluded_by_merge: BTreeSet::new(),
             late_joins: BTreeMap::new(),
-            welcomes: BTreeMap::new(),
+            joiner_digests: BTreeMap::new(),
             start: None,
             unsynchronized: None,
-            unanswered: BTreeSet::new(),
-            silent: BTreeSet::new(),
+            deferred_joiners: BTreeSet::new(),
+            blockers: BTreeSet::new(),
             highest_id: 0,
             full_view_sent: false,
             view_asked_at: None,
-            curiosity: ViewRecovery::default(),
+            recovery: ViewRecovery::default(),
             repaired: false,
             counters: Counters::default(),
         }
@@ -271,7 +287,7 @@ impl Gms {
         self.role = role;
     }
 
-    /// Whether this member takes part in the group: in a view and not leaving.
+    /// Returns whether this member is in a view and not leaving.
     fn in_group(&self) -> bool {
         matches!(self.role, Role::Member | Role::Coordinator)
     }
@@ -280,10 +296,9 @@ impl Gms {
         self.view.as_deref().is_some_and(|v| v.contains(m))
     }
 
-    /// Forgets everything about the group, before a join and after a leave, but not which of them
-    /// it is.
+    /// Clears all group state, before a join and after a leave. Keeps the role and the counters.
     fn reset(&mut self, cx: &mut Cx<'_>) {
-        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, CURIOUS] {
+        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY] {
             cx.disarm(key);
         }
         let config = self.config.clone();
@@ -292,14 +307,14 @@ impl Gms {
         *self = Gms { counters, role, ..Gms::new(config) };
     }
 
-    /// Takes one message of GMS.
+    /// Dispatches one GMS message.
     fn receive(&mut self, src: Uuid, h: &GmsHeader, msg: &Message, cx: &mut Cx<'_>) {
         match h.kind {
-            // Whether the joiner will ask for state is no business of the membership.
+            // Whether the joiner will request state is irrelevant to membership.
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, cx),
-            GmsKind::JoinRsp => self.receive_join_answer(src, msg, cx),
+            GmsKind::JoinRsp => self.receive_join_response(src, msg, cx),
             GmsKind::LeaveReq => self.receive_leave(src, h, msg, cx),
-            GmsKind::LeaveRsp => self.receive_leave_answer(src, msg, cx),
+            GmsKind::LeaveRsp => self.receive_leave_response(src, msg, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, cx),
             GmsKind::GetCurrentView => self.receive_view_request(src, msg, cx),
@@ -309,44 +324,45 @@ impl Gms {
             | GmsKind::CancelMerge
             | GmsKind::GetDigestReq
             | GmsKind::GetDigestRsp => self.receive_merge(src, h, msg, cx),
-            // Nobody asks for a digest to be installed any more (5.5 never sends it).
+            // Obsolete: JGroups 5.5 never sends INSTALL_DIGEST.
             GmsKind::InstallDigest => cx.drop_from_peer(DropReason::Stale, Some(src)),
         }
     }
 
-    /// Keeps a unicast batch of a sender that is not in the view; what may pass stays in it.
+    /// Holds a batch of unicasts from a sender that is not in the view. Messages from other sites
+    /// remain in the batch.
     fn hold(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let mut kept = batch.like();
         let mut pass = batch.like();
         for m in batch.take_all() {
-            let to = if is_of_another_site(&m) { &mut pass } else { &mut kept };
+            let to = if is_from_remote_site(&m) { &mut pass } else { &mut kept };
             to.push(m);
         }
         batch.replace(pass.take_all());
         if kept.is_empty() {
             return;
         }
-        let comes_back = cx.now < self.merge_expected_until
-            || self.waiting_merge().is_some_and(|v| v.contains(src));
-        let old_epoch = self.excluded.contains(&src) && !comes_back;
+        let may_merge_back = cx.now < self.merge_expected_until
+            || self.pending_merge().is_some_and(|v| v.contains(src));
+        let old_epoch = self.excluded.contains(&src) && !may_merge_back;
         let refused = match self.role {
             Role::Idle | Role::Left => true,
             _ => old_epoch,
         };
-        // What waits from the time of a merge that came to nothing goes too, or a later merge would
-        // pass up messages with a gap behind them.
+        // Messages held during a merge that failed are dropped too. Otherwise a later merge would
+        // pass them up, followed by a gap.
         let dropped = match refused {
             true => kept.len() + self.held.forget(src),
             false => {
-                self.hear_of_newer_view(src, cx);
+                self.on_newer_view(src, cx);
                 self.held.hold(kept, cx.now)
             }
         };
         if dropped > 0 {
             self.counters.held_dropped += dropped as u64;
-            let why = if refused { DropReason::NotAMember } else { DropReason::OverLimit };
-            cx.drop_from_peer(why, Some(src));
+            let reason = if refused { DropReason::NotAMember } else { DropReason::OverLimit };
+            cx.drop_from_peer(reason, Some(src));
         }
         self.schedule_expiry(cx);
     }
@@ -366,19 +382,19 @@ impl Gms {
             if stays && self.requests.suspect(s.member, cx.now) {
                 cx.notify_app(AppEvent::Suspected(*s));
                 self.stop_waiting_for(s.member, cx);
-                self.replace_what_waits_for(s.member, cx);
+                self.unblock_pending_view(s.member, cx);
             }
         }
         self.retarget_leave(cx);
     }
 
-    /// `member` leaves or is suspected: nothing may wait for it any longer.
+    /// Stops waiting for `member`, which is leaving or suspected.
     fn stop_waiting_for(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         self.no_ack_from(member, cx);
         self.no_digest_from(member, cx);
     }
 
-    /// We are out: tells everybody above and below.
+    /// Completes a leave: clears the view and notifies the application.
     fn finish(&mut self, confirmed: bool, cx: &mut Cx<'_>) {
         self.reset(cx);
         self.enter(Role::Left, cx);
@@ -420,13 +436,13 @@ impl Protocol for Gms {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let stranger = !self.is_member(batch.src);
+        let non_member = !self.is_member(batch.src);
         if batch.marks().meets(Marks::of(ProtId::GMS)) {
             self.split(batch, cx);
-        } else if self.waits_behind_view(batch) {
-            batch.take_all().into_iter().for_each(|m| self.set_behind_view(batch.src, m));
+        } else if self.defers_batch(batch) {
+            batch.take_all().into_iter().for_each(|m| self.defer_until_view(batch.src, m));
         }
-        if !stranger || self.is_member(batch.src) || batch.is_empty() {
+        if !non_member || self.is_member(batch.src) || batch.is_empty() {
             return;
         }
         if batch.multicast {
@@ -436,15 +452,15 @@ impl Protocol for Gms {
         }
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        let passes = self.is_member(row.src) && !self.waits_for_view(row.src);
+    fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        let passes = self.is_member(run.src) && !self.defers_multicasts_of(run.src);
         if passes { RunFlow::Pass } else { RunFlow::Split }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::Connect)) => {
-                // The layers below hear of it before they are asked to find members.
+                // The layers below must see `Connect` before they are asked to find members.
                 cx.raise(Dir::Down, MembershipEvent::Connect);
                 self.connect(cx);
                 Flow::Stop
@@ -462,7 +478,7 @@ impl Protocol for Gms {
                 Flow::Stop
             }
             (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
-                self.silent.retain(|m| !list.iter().any(|s| s.member == *m));
+                self.blockers.retain(|m| !list.iter().any(|s| s.member == *m));
                 self.suspect(list, cx);
                 Flow::Pass
             }
@@ -471,14 +487,14 @@ impl Protocol for Gms {
                 Flow::Pass
             }
             (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
-                let others = self.ask_to_exclude(list, cx);
+                let others = self.request_exclusion(list, cx);
                 if !others.is_empty() {
                     cx.raise(Dir::Down, MembershipEvent::Exclude(others));
                 }
                 Flow::Stop
             }
             (Dir::Up, Event::Membership(MembershipEvent::NewerView(from))) => {
-                self.hear_of_newer_view(*from, cx);
+                self.on_newer_view(*from, cx);
                 Flow::Stop
             }
             (Dir::Up, Event::Flush(FlushEvent::Repaired { view, agreed })) => {
@@ -487,16 +503,16 @@ impl Protocol for Gms {
             }
             (Dir::Down, Event::Flush(FlushEvent::DeliveredInAnotherView)) => {
                 if let Some(view) = self.view.clone().filter(|v| synchrony::is_synchronous(v)) {
-                    self.say_not_synchronous(view.id, cx);
+                    self.report_not_synchronous(view.id, cx);
                 }
                 Flow::Stop
             }
-            (Dir::Up, Event::Flush(FlushEvent::HoldsUpView(members))) => {
-                self.suspect_silent(members, cx);
+            (Dir::Up, Event::Flush(FlushEvent::ViewBlockedBy(members))) => {
+                self.suspect_blockers(members, cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::Flush(FlushEvent::MissesView(members))) => {
-                members.iter().for_each(|m| self.send_whole_view(*m, None, cx));
+            (Dir::Up, Event::Flush(FlushEvent::ViewMissingAt(members))) => {
+                members.iter().for_each(|m| self.send_full_view(*m, None, cx));
                 Flow::Stop
             }
             (Dir::Up, Event::Membership(MembershipEvent::MergeViews { views, announced })) => {
@@ -513,18 +529,18 @@ impl Protocol for Gms {
             ACKS => self.ack_timer(cx),
             LEAVE => self.leave_timer(cx),
             MERGE => self.merge_timer(cx),
-            CURIOUS => self.ask_for_newer_view(cx),
+            VIEW_RECOVERY => self.request_newer_view(cx),
             HELD => {
                 self.counters.held_dropped += self.held.expire(cx.now) as u64;
                 self.schedule_expiry(cx);
             }
-            // BUNDLE only makes sure that there is a turn, which ends with a look at the requests.
+            // BUNDLE only triggers a turn, and `end_turn` processes the requests.
             _ => {}
         }
     }
 
-    /// All requests of a turn are looked at together, at its end. So there is no moment at which a
-    /// request can be missed (BEHAVIOURS M15).
+    /// Processes all requests of a turn together, so there is no moment at which a request can be
+    /// missed.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.process_requests(cx);
     }
@@ -533,16 +549,16 @@ impl Protocol for Gms {
         match query {
             Query::MergeRunning(reply) => reply.send(self.merging.is_some()),
             Query::MergeImminent(now, reply) => {
-                reply.send(*now < self.merge_expected_until || self.waiting_merge().is_some())
+                reply.send(*now < self.merge_expected_until || self.pending_merge().is_some())
             }
             Query::Leaves(m, reply) => reply.send(self.requests.leaves(*m)),
             Query::Removed(m, reply) => reply.send(self.is_frozen(*m)),
-            Query::HoldRoom { from, coming, coming_in_all, reply } => {
-                reply.send(self.held.room(*from, *coming, *coming_in_all))
+            Query::HoldCapacity { from, coming, coming_in_all, reply } => {
+                reply.send(self.held.capacity(*from, *coming, *coming_in_all))
             }
             Query::Joins(m, reply) => {
-                let comes = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
-                reply.send(comes && !self.is_member(*m))
+                let in_latest = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
+                reply.send(in_latest && !self.is_member(*m))
             }
             Query::PrecedesRemoval { of, src, seqno, reply } => {
                 reply.send(match self.excluded.contains(of) {
@@ -551,7 +567,7 @@ impl Protocol for Gms {
                 })
             }
             Query::HeldForView(from, reply) => {
-                reply.send(self.held.holds(*from) || self.sets_behind_view(*from))
+                reply.send(self.held.holds(*from) || self.has_deferred(*from))
             }
             _ => None,
         }
@@ -574,11 +590,12 @@ impl Protocol for Gms {
         out("views_not_synchronous", c.not_synchronous);
         out("join_digests_sent", c.join_digests);
         out("merge_digests_sent", c.merge_digests);
-        // Short-lived: until a joiner has acknowledged its view, until a view is installed.
+        // These digests are kept only until a joiner acknowledges its view or a pending view is
+        // installed.
         let waiting = self.pending.as_ref().map_or(0, Pending::digests);
-        out("retained_digests", self.welcomes.len() as u64 + waiting);
+        out("retained_digests", self.joiner_digests.len() as u64 + waiting);
         out("held_bytes", self.held.bytes());
         out("held_dropped", c.held_dropped);
-        out("let_go_by_others", c.let_go);
+        out("let_go_by_others", c.forced_leaves);
     }
 }

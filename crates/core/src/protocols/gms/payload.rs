@@ -1,5 +1,5 @@
-//! The messages of GMS: how each is built and how its payload is read (WIRE §17.1 to 17.3). Reading
-//! gives `None` for whatever makes no sense; the caller drops and counts it.
+//! Builds GMS messages and decodes their payloads (JGroups `GMS`, `JoinRsp`, `DeltaView`). The
+//! decoding functions return `None` for invalid input, which the caller drops and counts.
 
 use crate::wire::address_codec::{decode_addrs, encode_addrs};
 use crate::wire::header::{GmsHeader, GmsKind};
@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 
-/// View ids above this are refused: a peer must not be able to exhaust the numbers.
+/// Exclusive upper bound on accepted view numbers, so that a peer cannot exhaust them.
 const MAX_VIEW_ID: u64 = 1 << 62;
 
 fn header(kind: GmsKind) -> GmsHeader {
@@ -33,8 +33,8 @@ fn of_merge(kind: GmsKind, id: &MergeId) -> GmsHeader {
     GmsHeader { merge_id: Some(id.clone()), ..header(kind) }
 }
 
-/// A merged view and the digest of its members, which are named once; with their names if the digest
-/// is of others than the view's members.
+/// Combines a merged view with its digest. The digest refers to the view's member list if it can,
+/// and otherwise lists its own members.
 fn merged(view: &View, digest: &Digest) -> ViewDigest {
     match ReferenceDigest::of(view, digest) {
         Some(reference) => ViewDigest::view_and_reference(view.to_wire(), reference.to_wire()),
@@ -46,13 +46,14 @@ fn encoded(payload: &impl Encode) -> Body {
     Body::bytes(payload.to_bytes())
 }
 
-/// Asks `coordinator` to let `joiner` in.
+/// Builds the JOIN_REQ of `joiner` for `coordinator`.
 pub(super) fn join_request(coordinator: Uuid, joiner: Uuid) -> Message {
     let h = of_member(GmsKind::JoinReq, joiner);
     message(Some(coordinator), h, Body::Bytes(None), Flags::OOB)
 }
 
-/// Lets `joiner` in; out of band if it was let in before. `None` if `digest` lacks a member.
+/// Builds the JOIN_RSP that admits `joiner`. A repeated response is sent with OOB in `flags`.
+/// Returns `None` if `digest` lacks a member of the view.
 pub(super) fn join_response(
     joiner: Uuid,
     view: &View,
@@ -63,18 +64,19 @@ pub(super) fn join_response(
     Some(message(Some(joiner), header(GmsKind::JoinRsp), encoded(&rsp), flags))
 }
 
-/// Tells `to` that `leaver` leaves.
+/// Builds a LEAVE_REQ for `leaver`, addressed to `to`.
 pub(super) fn leave_request(to: Uuid, leaver: Uuid) -> Message {
     message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, Flags::OOB)
 }
 
-/// Repeats the request of `leaver`. Unreliable: it must not wait behind a lost message.
+/// Builds a repeated LEAVE_REQ. It is unreliable so that it does not queue behind a lost message.
 pub(super) fn leave_retry(to: Uuid, leaver: Uuid) -> Message {
     let flags = Flags::OOB | Flags::NO_RELIABILITY;
     message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, flags)
 }
 
-/// The request of `leaver`, with the members that it knows to have left (docs/reference/wire-extensions.md).
+/// Builds a LEAVE_REQ that lists the members which `leaver` knows to have left
+/// (docs/reference/wire-extensions.md).
 pub(super) fn leave_with_resigned(to: Uuid, leaver: Uuid, resigned: &[Uuid]) -> Message {
     let mut request = leave_retry(to, leaver);
     request.wire.body = member_list(resigned);
@@ -88,12 +90,13 @@ fn member_list(members: &[Uuid]) -> Body {
     Body::bytes(b.freeze())
 }
 
-/// The payload of a LEAVE_RSP between rgroups members that is not an answer (docs/reference/wire-extensions.md).
+/// The payload of a LEAVE_RSP between rgroups members that does not confirm a leave
+/// (docs/reference/wire-extensions.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaveNotice {
     /// To a leaver: its request is queued behind a view change or a merge.
     Queued,
-    /// From a leaver: it needs no further answer.
+    /// From a leaver: it needs no further response.
     Acknowledged,
 }
 
@@ -105,26 +108,27 @@ impl LeaveNotice {
         }
     }
 
-    /// The notice in `body`, if there is one.
+    /// Decodes the notice in `body`, if there is one.
     pub(super) fn read(body: &Body) -> Option<Self> {
         let bytes = body.as_bytes()?;
         [Self::Queued, Self::Acknowledged].into_iter().find(|n| n.bytes() == &bytes[..])
     }
 
-    /// The message that carries this notice.
+    /// Builds the message that carries this notice to `member`.
     pub(super) fn to(self, member: Uuid) -> Message {
         let flags = Flags::OOB | Flags::NO_RELIABILITY;
         message(Some(member), header(GmsKind::LeaveRsp), Body::bytes(self.bytes()), flags)
     }
 }
 
-/// Lets `leaver` go. Unreliable: a connection to somebody who goes away would resend for ever.
+/// Builds the LEAVE_RSP that confirms a leave. It is unreliable because a connection to a departed
+/// member would retransmit it forever.
 pub(super) fn leave_response(leaver: Uuid) -> Message {
     let flags = Flags::OOB | Flags::NO_RELIABILITY;
     message(Some(leaver), header(GmsKind::LeaveRsp), Body::Empty, flags)
 }
 
-/// Announces `view` to the group: as the difference to `base` where there is one.
+/// Builds the multicast that announces `view`, as a delta to `base` if possible.
 pub(super) fn view_multicast(view: &View, base: Option<&View>) -> Message {
     let payload = match base.and_then(|base| delta(base, view)) {
         Some(delta) => ViewDigest::delta(delta),
@@ -134,14 +138,14 @@ pub(super) fn view_multicast(view: &View, base: Option<&View>) -> Message {
     message(None, header(GmsKind::View), encoded(&payload), flags)
 }
 
-/// Announces a merged view with its digest to a subgroup.
+/// Builds the multicast that announces a merged view and its digest to a subgroup.
 pub(super) fn merge_view_multicast(view: &View, digest: &Digest) -> Message {
     let payload = merged(view, digest);
     let flags = Flags::NO_RELAY | Flags::NO_FC | Flags::NO_TOTAL_ORDER;
     message(None, header(GmsKind::View), encoded(&payload), flags)
 }
 
-/// Sends the whole view to one member, with the digest if it is a merged view.
+/// Builds a unicast with the full view, and with the digest if it is a merged view.
 pub(super) fn view_unicast(to: Uuid, view: &View, digest: Option<&ReferenceDigest>) -> Message {
     let payload = match digest {
         Some(digest) => ViewDigest::view_and_reference(view.to_wire(), digest.to_wire()),
@@ -151,19 +155,19 @@ pub(super) fn view_unicast(to: Uuid, view: &View, digest: Option<&ReferenceDiges
     message(Some(to), header(GmsKind::View), encoded(&payload), flags)
 }
 
-/// Says that the view is installed.
+/// Builds a VIEW_ACK.
 pub(super) fn view_ack(to: Uuid) -> Message {
     let flags = Flags::OOB | Flags::NO_FC;
     message(Some(to), header(GmsKind::ViewAck), Body::Empty, flags)
 }
 
-/// Asks for the whole current view, whichever it is.
+/// Builds an unconditional request for the full current view.
 pub(super) fn view_request(to: Uuid) -> Message {
     let flags = Flags::OOB | Flags::NO_FC;
     message(Some(to), header(GmsKind::GetCurrentView), Body::Empty, flags)
 }
 
-/// Asks for the current view if it is another one than `ours`.
+/// Builds a request for the current view, to be answered only if it differs from `ours`.
 pub(super) fn view_inquiry(to: Uuid, ours: ViewId) -> Message {
     let mut b = BytesMut::new();
     b.opt(Some(&ours.to_wire()));
@@ -171,43 +175,43 @@ pub(super) fn view_inquiry(to: Uuid, ours: ViewId) -> Message {
     message(Some(to), header(GmsKind::GetCurrentView), Body::bytes(b.freeze()), flags)
 }
 
-/// Asks the coordinator of a subgroup to take part in merge `id`.
+/// Builds the MERGE_REQ that asks the coordinator of a subgroup to take part in merge `id`.
 pub(super) fn merge_request(to: Uuid, id: &MergeId, leader: Uuid, members: &[Uuid]) -> Message {
     let h = GmsHeader { member: Some(leader.into()), ..of_merge(GmsKind::MergeReq, id) };
     message(Some(to), h, member_list(members), Flags::OOB)
 }
 
-/// Contributes a subgroup to merge `id`. The digest names its members: whoever reads it must not
-/// depend on what the view beside it says.
+/// Builds the MERGE_RSP that contributes a subgroup to merge `id`. The digest lists its members, so
+/// that decoding it does not depend on the accompanying view.
 pub(super) fn merge_response(to: Uuid, id: &MergeId, view: &View, digest: &Digest) -> Message {
     let payload = ViewDigest::view_and_full(view.to_wire(), digest.to_wire());
     message(Some(to), of_merge(GmsKind::MergeRsp, id), encoded(&payload), Flags::OOB)
 }
 
-/// Declines to take part in merge `id`.
+/// Builds the MERGE_RSP that declines merge `id`.
 pub(super) fn merge_rejection(to: Uuid, id: &MergeId) -> Message {
     let h = GmsHeader { merge_rejected: true, ..of_merge(GmsKind::MergeRsp, id) };
     message(Some(to), h, Body::Empty, Flags::OOB)
 }
 
-/// Hands the merged view to the coordinator of a subgroup.
+/// Builds the INSTALL_MERGE_VIEW for the coordinator of a subgroup.
 pub(super) fn merge_installation(to: Uuid, id: &MergeId, view: &View, digest: &Digest) -> Message {
     let payload = merged(view, digest);
     let h = of_merge(GmsKind::InstallMergeView, id);
     message(Some(to), h, encoded(&payload), Flags::empty())
 }
 
-/// Ends merge `id` without result.
+/// Builds the CANCEL_MERGE for merge `id`.
 pub(super) fn merge_cancellation(to: Uuid, id: &MergeId) -> Message {
     message(Some(to), of_merge(GmsKind::CancelMerge, id), Body::Empty, Flags::empty())
 }
 
-/// Asks all members of the subgroup for their own digest entries.
+/// Builds the multicast that requests each subgroup member's own digest entry.
 pub(super) fn digest_request(id: &MergeId) -> Message {
     message(None, of_merge(GmsKind::GetDigestReq, id), Body::Empty, Flags::OOB)
 }
 
-/// Answers a request for the own digest entry.
+/// Builds the GET_DIGEST_RSP with this member's own digest entry.
 pub(super) fn digest_response(to: Uuid, me: Uuid, pair: SeqnoPair) -> Message {
     let own: Digest = [(me, pair)].into_iter().collect();
     let payload = ViewDigest::digest(own.to_wire());
@@ -215,8 +219,8 @@ pub(super) fn digest_response(to: Uuid, me: Uuid, pair: SeqnoPair) -> Message {
     message(Some(to), header(GmsKind::GetDigestRsp), encoded(&payload), flags)
 }
 
-/// What turns `base` into `view`; `None` if appending and removing does not (a merged view, or
-/// members in another order).
+/// Returns the delta from `base` to `view`, or `None` if removing and appending members cannot
+/// express the change (a merged view, or reordered members).
 fn delta(base: &View, view: &View) -> Option<DeltaView> {
     if view.is_merge() {
         return None;
@@ -232,16 +236,16 @@ fn delta(base: &View, view: &View) -> Option<DeltaView> {
     })
 }
 
-/// A view as it was announced.
+/// The content of a view announcement.
 pub(super) enum Announced {
-    /// All of it; a merged view comes with its digest.
+    /// A full view, with its digest if it is a merged view.
     Full(View, Option<Digest>),
-    /// What changes.
-    Delta(Change),
+    /// A delta to an earlier view.
+    Delta(ViewDelta),
 }
 
-/// The change from one view to the next.
-pub(super) struct Change {
+/// The difference between two views.
+pub(super) struct ViewDelta {
     id: ViewId,
     reference: ViewId,
     left: Vec<Uuid>,
@@ -249,7 +253,7 @@ pub(super) struct Change {
 }
 
 impl Announced {
-    /// The id of the announced view.
+    /// Returns the id of the announced view.
     pub(super) fn id(&self) -> ViewId {
         match self {
             Announced::Full(v, _) => v.id,
@@ -258,35 +262,35 @@ impl Announced {
     }
 }
 
-/// A change that cannot be applied.
-pub(super) enum Misfit {
-    /// It refers to another view than the installed one.
+/// The reason why a delta cannot be applied.
+pub(super) enum DeltaError {
+    /// The delta refers to a view other than the given base.
     WrongBase,
-    /// Nobody would be left, or somebody would be in twice.
-    Nonsense,
+    /// The resulting view would be empty or contain a member twice.
+    InvalidMembership,
 }
 
-impl Change {
-    /// The view that follows `base`.
-    pub(super) fn apply(&self, base: &View) -> Result<View, Misfit> {
+impl ViewDelta {
+    /// Applies the delta to `base`.
+    pub(super) fn apply(&self, base: &View) -> Result<View, DeltaError> {
         if self.reference != base.id {
-            return Err(Misfit::WrongBase);
+            return Err(DeltaError::WrongBase);
         }
         self.force(base)
     }
 
-    /// The same without looking whether `base` is the right one.
-    pub(super) fn force(&self, base: &View) -> Result<View, Misfit> {
+    /// Like [`Self::apply`], but does not check that the delta refers to `base`.
+    pub(super) fn force(&self, base: &View) -> Result<View, DeltaError> {
         let mut members: Vec<Uuid> =
             base.members.iter().copied().filter(|m| !self.left.contains(m)).collect();
         for m in &self.joined {
             if members.contains(m) {
-                return Err(Misfit::Nonsense);
+                return Err(DeltaError::InvalidMembership);
             }
             members.push(*m);
         }
         if members.is_empty() {
-            return Err(Misfit::Nonsense);
+            return Err(DeltaError::InvalidMembership);
         }
         Ok(View::new(self.id.id, self.id.creator, members))
     }
@@ -300,7 +304,7 @@ fn plausible(view: View) -> Option<View> {
     (view.id.id < MAX_VIEW_ID).then_some(view)
 }
 
-/// Reads the payload of VIEW.
+/// Decodes the payload of VIEW.
 pub(super) fn read_view(body: &Body) -> Option<Announced> {
     let payload = view_and_digest(body)?;
     let digest = payload.resolved_digest();
@@ -319,12 +323,12 @@ pub(super) fn read_view(body: &Body) -> Option<Announced> {
             let reference = ViewId::from_wire(&d.reference)?;
             let (left, joined) = (members(&d.left), members(&d.joined));
             let (left, joined): (Option<Vec<Uuid>>, Option<Vec<Uuid>>) = (left, joined);
-            Some(Announced::Delta(Change { id, reference, left: left?, joined: joined? }))
+            Some(Announced::Delta(ViewDelta { id, reference, left: left?, joined: joined? }))
         }
     }
 }
 
-/// Reads a view with the digest of its members, as merges exchange them.
+/// Decodes a view and the digest of its members, as exchanged in a merge.
 pub(super) fn read_merge_data(body: &Body) -> Option<(View, Digest)> {
     match read_view(body)? {
         Announced::Full(view, digest) => {
@@ -335,12 +339,12 @@ pub(super) fn read_merge_data(body: &Body) -> Option<(View, Digest)> {
     }
 }
 
-/// Reads the entry of `member` in a digest that came alone.
+/// Decodes a digest without a view and returns the entry of `member`.
 pub(super) fn read_digest_of(body: &Body, member: Uuid) -> Option<SeqnoPair> {
     Digest::from_wire(&view_and_digest(body)?.resolved_digest()?)?.get(member)
 }
 
-/// Reads a list of members.
+/// Decodes a list of members.
 pub(super) fn read_members(body: &Body) -> Option<Vec<Uuid>> {
     let mut r = Reader::new(body.as_bytes()?.clone());
     let list = decode_addrs(&mut r, "merge members").ok()??;
@@ -348,28 +352,28 @@ pub(super) fn read_members(body: &Body) -> Option<Vec<Uuid>> {
     list.iter().map(wire::Address::uuid).collect()
 }
 
-/// Reads the view id in a request for the current view; absent means "in any case".
+/// Decodes the view id in GET_CURRENT_VIEW. A request without one is unconditional.
 pub(super) fn read_view_id(body: &Body) -> Option<ViewId> {
     let mut r = Reader::new(body.as_bytes()?.clone());
     let id: Option<wire::ViewId> = r.opt("view id").ok()?;
     ViewId::from_wire(&id?)
 }
 
-/// What a coordinator answered a joiner.
-pub(super) enum JoinAnswer {
-    /// It is in.
-    Welcome(View, Digest),
-    /// It is refused for good.
+/// A coordinator's response to a join request.
+pub(super) enum JoinResponse {
+    /// The joiner is admitted.
+    Accepted(View, Digest),
+    /// The joiner is rejected permanently, for the given reason.
     Refused(String),
 }
 
-/// Reads the payload of JOIN_RSP.
-pub(super) fn read_join_answer(body: &Body) -> Option<JoinAnswer> {
+/// Decodes the payload of JOIN_RSP.
+pub(super) fn read_join_response(body: &Body) -> Option<JoinResponse> {
     let rsp = JoinRsp::from_bytes(body.as_bytes()?.clone()).ok()?;
     if let Some(reason) = rsp.failure {
-        return Some(JoinAnswer::Refused(reason));
+        return Some(JoinResponse::Refused(reason));
     }
     let view = plausible(View::from_wire(&rsp.view?)?)?;
     let digest = ReferenceDigest::from_wire(&view, &rsp.digest?)?.resolve(&view)?;
-    Some(JoinAnswer::Welcome(view, digest))
+    Some(JoinResponse::Accepted(view, digest))
 }

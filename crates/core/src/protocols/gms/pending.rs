@@ -1,10 +1,12 @@
-//! Views that are accepted and not installed yet: where members are excluded, reliable multicast
-//! first agrees with the other survivors on the last messages of those (tail repair, DECISIONS 6).
+//! Views that are accepted but not installed yet. If a view excludes members, reliable multicast
+//! first agrees with the other surviving members on the last messages of the excluded ones (tail
+//! repair).
 //!
-//! Until then the installed view stays. What the sender of the new view multicasts behind it waits
-//! here. A still newer view replaces the waiting one, which then is never installed at this member.
-//! But a merged view is not skipped, for nothing else tells the layers above and the application that
-//! members were apart: what follows it waits behind it (decision 041).
+//! Until then the installed view remains in effect, and multicasts that the sender of the new view
+//! sent after it are deferred here. A newer view replaces the pending one, which this member then
+//! never installs. A merged view is never skipped, because nothing else notifies the layers above
+//! and the application of the partition. Views that follow it are deferred until it is installed
+//! (decision 041).
 
 use super::last_merge::LastMerge;
 use super::member::Windows;
@@ -18,22 +20,22 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// A view that waits.
+/// A view that is accepted but not installed yet.
 #[derive(Debug)]
 pub(super) struct Pending {
     view: Arc<View>,
     windows: Windows,
     ack_to: Option<Uuid>,
-    /// Members that have announced this view or one that it replaced: what they multicast from then
-    /// on belongs to the new view.
+    /// Members that have announced this view or one that it replaced. Their subsequent multicasts
+    /// belong to the new view.
     announcers: BTreeSet<Uuid>,
     waiting: Vec<Batch>,
-    /// All who come into it agree on everything before.
+    /// Whether the members that enter the view first agree on all preceding messages.
     synchronous: bool,
 }
 
 impl Pending {
-    /// How many digests wait with the view.
+    /// Returns the number of digests that are kept with the view.
     pub(super) fn digests(&self) -> u64 {
         match &self.windows {
             Windows::Follow => 0,
@@ -41,48 +43,51 @@ impl Pending {
         }
     }
 
-    /// Whether it is to be installed by all together.
+    /// Returns whether the view change is synchronous.
     pub(super) fn is_synchronous(&self) -> bool {
         self.synchronous
     }
 
-    /// Which view waits.
+    /// Returns the pending view.
     pub(super) fn view(&self) -> &View {
         &self.view
     }
 }
 
 impl Gms {
-    /// The newest view that this member has accepted: the one that waits, or the installed one.
+    /// Returns the newest accepted view: the pending one if there is one, otherwise the installed
+    /// one.
     pub(super) fn latest(&self) -> Option<&Arc<View>> {
         self.pending.as_ref().map(|p| &p.view).or(self.view.as_ref())
     }
 
-    /// Whether `m`, which is not a member, may have joined and left in views that the pending one skips.
+    /// Returns whether the non-member `m` may have joined and left in views that the pending one
+    /// skips.
     pub(super) fn skips_view_of(&self, m: Uuid) -> bool {
         let (Some(installed), Some(next)) = (&self.view, self.latest()) else { return false };
         next.id.id.saturating_sub(installed.id.id) > 1 && !next.is_merge() && !next.contains(m)
     }
 
-    /// Where the window of `m` will begin, which came with the view that waits, or with one that it
-    /// replaced: there is none yet. A joiner begins at the start.
-    pub(super) fn beginning_of(&self, m: Uuid) -> Option<SeqnoPair> {
+    /// Returns the initial digest entry of `m` if it has no window yet because it joined with the
+    /// pending view, or with one that the pending view replaced. A joiner's window starts at zero.
+    pub(super) fn initial_entry(&self, m: Uuid) -> Option<SeqnoPair> {
         (self.pending.is_some() && !self.is_member(m)).then(SeqnoPair::default)
     }
 
-    /// The view that waits, if it is a merged one.
-    pub(super) fn waiting_merge(&self) -> Option<&View> {
+    /// Returns the pending view if it is a merged view.
+    pub(super) fn pending_merge(&self) -> Option<&View> {
         self.pending.as_ref().map(Pending::view).filter(|v| v.is_merge())
     }
 
-    /// Whether this announces a view that comes after the merged one that waits.
-    pub(super) fn follows_waiting_merge(&self, src: Uuid, h: &GmsHeader, m: &Message) -> bool {
-        let merged = self.waiting_merge().filter(|v| h.kind == GmsKind::View && v.contains(src));
+    /// Returns whether `m` announces a view that follows the pending merged view.
+    pub(super) fn follows_pending_merge(&self, src: Uuid, h: &GmsHeader, m: &Message) -> bool {
+        let merged = self.pending_merge().filter(|v| h.kind == GmsKind::View && v.contains(src));
         merged.is_some_and(|v| payload::read_view(&m.body).is_some_and(|a| a.id().id > v.id.id))
     }
 
-    /// Keeps such an announcement, and what is multicast behind it, until the merged view is installed.
-    pub(super) fn set_behind_merge(&mut self, src: Uuid, announcement: Message, cx: &mut Cx<'_>) {
+    /// Defers the announcement of a later view, and the multicasts that follow it, until the
+    /// pending merged view is installed.
+    pub(super) fn defer_until_merge(&mut self, src: Uuid, announcement: Message, cx: &mut Cx<'_>) {
         let Some(pending) = self.pending.as_mut() else { return };
         if announcement.is_multicast() {
             pending.announcers.insert(src);
@@ -91,12 +96,13 @@ impl Gms {
         cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
     }
 
-    /// Whether `m` is in the installed view and not in the one that waits.
+    /// Returns whether `m` is in the installed view but not in the pending one.
     pub(super) fn is_frozen(&self, m: Uuid) -> bool {
         self.is_member(m) && self.latest().is_some_and(|v| !v.contains(m))
     }
 
-    /// Whether there is something to agree on before `view` is installed, and somebody to do it with.
+    /// Returns whether installing `view` requires agreement on messages, and a member remains to
+    /// agree with.
     pub(super) fn needs_repair(&self, view: &View, cx: &Cx<'_>) -> bool {
         if self.view.is_some() && is_synchronous(view) {
             return true;
@@ -108,8 +114,9 @@ impl Gms {
         let local = cx.local();
         let Some(current) = self.view.as_deref() else { return false };
         let stays = |m: &Uuid| *m != local && view.contains(*m);
-        // Alone among members of JGroups there is nobody to ask. But the tail of a sequencer has messages of
-        // those who stay, and that they may be missing has to be said.
+        // If all other survivors are JGroups members, none can take part in repair. But the tail of
+        // a sequencer contains messages of surviving members, and their possible loss must be
+        // reported.
         let ordered = cx.ask_above(|reply| Query::Sequencer(reply)).is_some()
             && !view.contains(current.coordinator());
         capabilities::is_rgroups(local)
@@ -120,7 +127,8 @@ impl Gms {
                 .any(|m| stays(m) && (ordered || capabilities::share_tails(local, *m)))
     }
 
-    /// Takes an accepted view: installs it, now or when the tails are repaired. `from` announced it.
+    /// Installs an accepted view, either now or after tail repair. `from` is the member that
+    /// announced it.
     pub(super) fn adopt(
         &mut self,
         view: Arc<View>,
@@ -147,15 +155,16 @@ impl Gms {
             self.install(Arc::clone(&old.view), Windows::Follow, None, cx);
         }
         if let Some(old) = replaced {
-            // Its sender must not wait for an installation that will not come.
+            // The sender must not wait for a view that will never be installed.
             if let Some(to) = old.ack_to {
                 cx.send_down(payload::view_ack(to));
             }
             announcers = old.announcers;
-            // What those sent that are excluded now belongs to their tails; before a synchronous
-            // change everything does that was delivered below.
+            // Messages from members that are now excluded belong to their tails. Before a
+            // synchronous view change, everything that the layers below have delivered belongs to
+            // the old view.
             for mut batch in old.waiting {
-                // Views that continue a merge which has come to nothing here.
+                // Drop views that follow a merged view which this member will not install.
                 batch.retain(|m| m.headers.get(ProtId::GMS).is_none());
                 match view.contains(batch.src) && !is_synchronous(&view) {
                     true => waiting.push(batch),
@@ -168,7 +177,7 @@ impl Gms {
             return waiting.into_iter().for_each(|batch| cx.deliver_up(batch));
         }
         announcers.retain(|m| view.contains(*m));
-        // Our own announcement comes back in its turn; see `own_announcement`.
+        // This member is added when its announcement loops back; see `own_announcement`.
         if from != cx.local() {
             announcers.insert(from);
         }
@@ -176,58 +185,63 @@ impl Gms {
         let frozen = Arc::clone(&view);
         let synchronous = is_synchronous(&view);
         self.pending = Some(Pending { view, windows, ack_to, announcers, waiting, synchronous });
-        let patience = synchronous.then_some(self.config.view_synchrony_timeout);
-        cx.raise(Dir::Down, FlushEvent::Freeze { view: frozen, synchronous: patience });
+        let timeout = synchronous.then_some(self.config.view_synchrony_timeout);
+        cx.raise(Dir::Down, FlushEvent::Freeze { view: frozen, synchronous: timeout });
     }
 
-    /// A view of ours may wait for what `m` has to report, and `m` is gone: nobody acknowledges it
-    /// before it is installed, so without waiting for that another one takes its place.
-    pub(super) fn replace_what_waits_for(&mut self, m: Uuid, cx: &mut Cx<'_>) {
+    /// Allows the pending view to be replaced because it may be waiting for a report from `m`,
+    /// which is gone. No member acknowledges a view before installing it, so the acknowledgement
+    /// round ends early.
+    pub(super) fn unblock_pending_view(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let waiting = self.pending.as_ref().filter(|p| p.view.contains(m)).map(|p| p.view.id);
         if waiting.is_some() && self.acks.as_ref().map(|a| a.view) == waiting {
             self.end_round(cx);
         }
-        if self.waiting_merge().is_some_and(|v| v.contains(m)) {
+        if self.pending_merge().is_some_and(|v| v.contains(m)) {
             cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
         }
     }
 
-    /// Our own announcement of the view `id` came back: what we multicast behind it comes now.
+    /// Records that this member's announcement of view `id` has looped back. The loopback
+    /// multicasts that follow belong to that view.
     pub(super) fn own_announcement(&mut self, id: ViewId) {
         if let Some(pending) = self.pending.as_mut().filter(|p| p.view.id == id) {
             pending.announcers.insert(id.creator);
         }
     }
 
-    /// The survivors agree: the view takes effect.
+    /// Installs the pending view `id` now that tail repair has finished.
     pub(super) fn repaired(&mut self, id: ViewId, agreed: bool, cx: &mut Cx<'_>) {
         let Some(pending) = self.pending.take_if(|p| p.view.id == id) else { return };
         if !agreed {
-            self.say_not_synchronous(id, cx);
+            self.report_not_synchronous(id, cx);
         }
         self.install(pending.view, pending.windows, pending.ack_to, cx);
         pending.waiting.into_iter().for_each(|batch| cx.up_again(batch));
     }
 
-    /// Whether a batch of this kind was sent behind the view that waits.
-    pub(super) fn waits_behind_view(&self, batch: &Batch) -> bool {
-        batch.multicast && !batch.oob && self.waits_for_view(batch.src)
+    /// Returns whether the messages of `batch` must be deferred until the pending view is
+    /// installed.
+    pub(super) fn defers_batch(&self, batch: &Batch) -> bool {
+        batch.multicast && !batch.oob && self.defers_multicasts_of(batch.src)
     }
 
-    /// Whether regular multicasts of `src` wait behind the view.
-    pub(super) fn waits_for_view(&self, src: Uuid) -> bool {
-        // Before a synchronous change nothing that belongs behind it comes up at all.
+    /// Returns whether regular multicasts from `src` must be deferred until the pending view is
+    /// installed.
+    pub(super) fn defers_multicasts_of(&self, src: Uuid) -> bool {
+        // In a synchronous view change, the layers below already hold back messages of the new
+        // view.
         let behind = |p: &Pending| !p.synchronous && p.announcers.contains(&src);
         self.pending.as_ref().is_some_and(behind)
     }
 
-    /// Whether a message of `src` waits behind the view.
-    pub(super) fn sets_behind_view(&self, src: Uuid) -> bool {
+    /// Returns whether any message from `src` is deferred.
+    pub(super) fn has_deferred(&self, src: Uuid) -> bool {
         self.pending.as_ref().is_some_and(|p| p.waiting.iter().any(|b| b.src == src))
     }
 
-    /// Keeps a message until the view that waits is installed.
-    pub(super) fn set_behind_view(&mut self, src: Uuid, m: Message) {
+    /// Defers a message until the pending view is installed.
+    pub(super) fn defer_until_view(&mut self, src: Uuid, m: Message) {
         let Some(pending) = self.pending.as_mut() else { return };
         match pending.waiting.last_mut().filter(|b| b.src == src && b.multicast && !b.oob) {
             Some(last) => last.push(m),
@@ -246,7 +260,7 @@ mod tests {
     use crate::protocols::gms::GmsConfig;
     use crate::testing::solo::{id, view};
 
-    /// In a view of 1 and 2, where one with 3 and 4 waits.
+    /// Returns a GMS with the installed view {1, 2} and a pending view that adds 3 and 4.
     fn waiting() -> Gms {
         let mut gms = Gms::new(GmsConfig::default());
         gms.view = Some(view(1, &[1, 2]));
@@ -262,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn joiners_of_a_waiting_view_begin_at_the_start() {
+    fn joiner_in_pending_view_starts_at_zero() {
         let gms = waiting();
-        assert_eq!(gms.beginning_of(id(3)), Some(SeqnoPair::default()));
+        assert_eq!(gms.initial_entry(id(3)), Some(SeqnoPair::default()));
     }
 
     #[test]
-    fn who_is_in_the_installed_view_has_begun() {
+    fn installed_member_has_no_initial_entry() {
         let gms = waiting();
-        assert_eq!(gms.beginning_of(id(2)), None);
+        assert_eq!(gms.initial_entry(id(2)), None);
     }
 }

@@ -1,8 +1,8 @@
-//! Where views are announced in the coordinator's stream of multicasts.
+//! Tracks the position of view announcements in the coordinator's multicast stream.
 //!
-//! A member normally accepts a view when its announcement is delivered, so after everything that
-//! the coordinator multicast before. A member that lags behind gets the view by unicast instead, and
-//! those multicasts arrive after it. SEQUENCER must know which ones they are (decision 067).
+//! A member normally accepts a view when its announcement is delivered, that is, after all earlier
+//! multicasts of the coordinator. A lagging member receives the view by unicast instead, and those
+//! multicasts arrive after it. SEQUENCER must know which ones they are (decision 067).
 
 use crate::{Uuid, ViewId};
 
@@ -20,9 +20,9 @@ enum Lag {
     /// No view has overtaken its announcement.
     #[default]
     None,
-    /// The view with this number has, and the announcement has not arrived yet.
+    /// The view with this number has overtaken its announcement, which has not arrived yet.
     Behind(u64),
-    /// It has arrived, as this multicast.
+    /// The overtaken announcement has arrived as this multicast.
     CaughtUp { src: Uuid, seqno: i64 },
 }
 
@@ -45,7 +45,7 @@ impl Stream {
         }
     }
 
-    /// Whether a view has overtaken multicast `seqno` of `src`.
+    /// Returns whether a view has overtaken multicast `seqno` of `src`.
     pub(super) fn is_overtaken(&self, src: Uuid, seqno: i64) -> bool {
         match self.lag {
             Lag::None => false,

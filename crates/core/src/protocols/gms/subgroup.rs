@@ -1,5 +1,6 @@
-//! Merging, as the speaker of a part: collects the digest of its members, hands it to the leader,
-//! installs the merged view. And as a member of the part: answers with the own digest entry.
+//! The partition's side of a merge. The representative collects the digest of its members, submits
+//! it to the leader and installs the merged view. The other members reply with their own digest
+//! entry.
 
 use super::member::Windows;
 use super::merging::{Lead, Merging};
@@ -15,32 +16,33 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// What our part contributes to a merge.
+/// The state of the local partition's contribution to a merge.
 #[derive(Debug)]
 pub(super) enum Contribution {
-    /// Members are asked for their digest entries.
+    /// Waiting for the members' digest entries.
     Collecting { digest: Digest, missing: BTreeSet<Uuid>, until: Time },
-    /// It was handed in; the merged view is to come.
-    HandedIn,
+    /// Submitted to the leader; waiting for the merged view.
+    Submitted,
 }
 
 impl Contribution {
-    /// When the wait for members ends.
+    /// Returns the deadline for digest entries, if they are still being collected.
     pub(super) fn until(&self) -> Option<Time> {
         match self {
             Contribution::Collecting { until, .. } => Some(*until),
-            Contribution::HandedIn => None,
+            Contribution::Submitted => None,
         }
     }
 }
 
-/// MERGE_RSP with our part.
-pub(super) fn answer_to(merging: &Merging, view: &View, digest: &Digest) -> Message {
+/// Builds the MERGE_RSP for the local partition.
+pub(super) fn build_merge_response(merging: &Merging, view: &View, digest: &Digest) -> Message {
     payload::merge_response(merging.leader, &merging.id, view, digest)
 }
 
 impl Gms {
-    /// Takes part in merge `id` with those of `listed` that are in our view and stay.
+    /// Joins merge `id` with the members of `listed` that are in the view and neither leaving nor
+    /// suspected.
     pub(super) fn contribute(
         &mut self,
         id: MergeId,
@@ -52,7 +54,7 @@ impl Gms {
         let members: BTreeSet<Uuid> = listed
             .iter()
             .copied()
-            .filter(|m| self.is_member(*m) && !self.requests.goes(*m))
+            .filter(|m| self.is_member(*m) && !self.requests.is_departing(*m))
             .collect();
         let give_up_at = cx.now + self.config.merge_timeout * 2;
         self.merge_expected_until = give_up_at;
@@ -63,7 +65,7 @@ impl Gms {
         );
         let alone = members.len() == 1;
         if !alone {
-            // Our own entry is taken when our copy comes back, so that it covers this message.
+            // The local entry is taken when this request loops back, so that it covers the request.
             cx.send_down(payload::digest_request(&id));
         }
         let until = cx.now + self.config.merge_timeout / 2;
@@ -76,12 +78,12 @@ impl Gms {
         }
     }
 
-    /// GET_DIGEST_REQ: a member wants our own entry.
+    /// Handles GET_DIGEST_REQ, a request for this member's own digest entry.
     pub(super) fn receive_digest_request(&mut self, src: Uuid, merging: bool, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(own) = own_entry(cx) else { return };
         if src == local {
-            return self.take_digest(local, own, cx);
+            return self.record_digest(local, own, cx);
         }
         if !self.is_member(src) || matches!(self.role, Role::Leaving(_)) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
@@ -94,15 +96,15 @@ impl Gms {
         cx.send_down(payload::digest_response(src, local, own));
     }
 
-    /// GET_DIGEST_RSP.
+    /// Handles GET_DIGEST_RSP.
     pub(super) fn receive_digest(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         match payload::read_digest_of(&msg.body, src) {
-            Some(pair) => self.take_digest(src, pair, cx),
+            Some(pair) => self.record_digest(src, pair, cx),
             None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
     }
 
-    fn take_digest(&mut self, member: Uuid, pair: SeqnoPair, cx: &mut Cx<'_>) {
+    fn record_digest(&mut self, member: Uuid, pair: SeqnoPair, cx: &mut Cx<'_>) {
         let contribution = self.merging.as_mut().map(|m| &mut m.contribution);
         let Some(Contribution::Collecting { digest, missing, .. }) = contribution else { return };
         if missing.remove(&member) {
@@ -113,7 +115,8 @@ impl Gms {
         }
     }
 
-    /// `member` leaves or is suspected: the merge goes on without it, or not at all if it leads.
+    /// Continues the merge without `member`, which is leaving or suspected. Cancels the merge if
+    /// `member` is its leader.
     pub(super) fn no_digest_from(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         let Some(merging) = self.merging.as_mut() else { return };
         if merging.leader == member {
@@ -127,13 +130,14 @@ impl Gms {
         }
     }
 
-    /// All members have answered, or the time is over: hands in what there is.
+    /// Submits the collected entries. Called when all members have responded or the wait has timed
+    /// out.
     pub(super) fn contribution_complete(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let (Some(merging), Some(view)) = (self.merging.as_mut(), self.view.clone()) else {
             return;
         };
-        let contribution = core::mem::replace(&mut merging.contribution, Contribution::HandedIn);
+        let contribution = core::mem::replace(&mut merging.contribution, Contribution::Submitted);
         let Contribution::Collecting { mut digest, .. } = contribution else { return };
         if digest.get(local).is_none() {
             match own_entry(cx) {
@@ -147,15 +151,15 @@ impl Gms {
             let silent: Vec<Uuid> = silent.copied().collect();
             silent.into_iter().for_each(|m| digest.set(m, SeqnoPair::default()));
         }
-        let answered: Vec<Uuid> =
+        let responders: Vec<Uuid> =
             view.members.iter().copied().filter(|m| digest.get(*m).is_some()).collect();
         let digest: Digest =
-            answered.iter().filter_map(|m| digest.get(*m).map(|pair| (*m, pair))).collect();
-        let part = View { members: answered.into(), id: view.id, subgroups: Arc::new([]) };
-        self.hand_in(part, digest, cx);
+            responders.iter().filter_map(|m| digest.get(*m).map(|pair| (*m, pair))).collect();
+        let partition = View { members: responders.into(), id: view.id, subgroups: Arc::new([]) };
+        self.submit_contribution(partition, digest, cx);
     }
 
-    /// INSTALL_MERGE_VIEW.
+    /// Handles INSTALL_MERGE_VIEW.
     pub(super) fn receive_merged_view(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         let from_leader =
             self.merging.as_ref().is_some_and(|m| m.leader == src && m.lead.is_none());
@@ -175,13 +179,13 @@ impl Gms {
         }
     }
 
-    /// Installs the merged view here and announces it to our part.
+    /// Installs the merged view and announces it to the local partition.
     pub(super) fn install_merged(&mut self, view: Arc<View>, digest: Digest, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(previous) = self.view.clone() else { return };
         self.merging = None;
         cx.disarm(super::MERGE);
-        cx.raise(Dir::Down, self.suspended_for_view());
+        cx.raise(Dir::Down, self.suspend_stable_for_view());
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
         self.counters.merges_installed += 1;
         cx.trace(|| Trace::Merge { step: "installed" });
@@ -195,14 +199,14 @@ impl Gms {
             self.adopt(Arc::clone(&view), windows, local, None, cx);
             None
         };
-        let part: BTreeSet<Uuid> =
+        let partition: BTreeSet<Uuid> =
             previous.members.iter().copied().filter(|m| *m != local && view.contains(*m)).collect();
-        if !part.is_empty() {
+        if !partition.is_empty() {
             self.counters.merge_digests += 1;
             cx.send_down(unnumbered(announcement, self.announces_unnumbered(&view)));
         }
         self.full_view_sent = view.coordinator() == local;
-        self.collect_acks(view.id, part, cx);
+        self.collect_acks(view.id, partition, cx);
         if let Some(windows) = windows {
             self.adopt(view, windows, local, None, cx);
         }

@@ -1,6 +1,8 @@
-//! The coordinator is gone, and its last view reached some members and not the one that succeeds it. The
-//! successor gives its own first view the same number, or a lower one, which those who have the other
-//! view do not take: there the numbers of views only grow.
+//! Resolves conflicting view numbers after a coordinator failure.
+//!
+//! The failed coordinator's last view may have reached some members but not its successor. The
+//! successor then gives its first view the same or a lower number. Members that have the other view
+//! reject it, because view numbers must increase.
 
 use super::payload::Announced;
 use super::requests::NextView;
@@ -8,9 +10,9 @@ use super::{Gms, Role};
 use crate::{Cx, Uuid, View};
 use alloc::vec::Vec;
 
-/// Whether this is the view of the successor of the coordinator that made `ours`: whoever is first
-/// among those that it leaves in, without the coordinator. The successor may know before us that the
-/// coordinator is gone.
+/// Returns whether `announced` was created by the successor of the creator of `ours`: it omits that
+/// creator, and its own creator is the first remaining member of `ours`. The successor may detect
+/// the failure before this member does.
 fn succeeds(announced: &Announced, ours: &View) -> bool {
     match announced {
         Announced::Full(view, _) => {
@@ -22,27 +24,29 @@ fn succeeds(announced: &Announced, ours: &View) -> bool {
 }
 
 impl Gms {
-    /// Whether this is the view of the successor of a coordinator whose last view only waits here: if it
-    /// has the same number, nobody who waits with the successor will ever install the other.
-    pub(super) fn takes_the_place_of_waiting(&self, announced: &Announced) -> bool {
+    /// Returns whether `announced` is a successor's view that replaces the pending view with the
+    /// same number. Members that wait for the successor's view will never install the other one.
+    pub(super) fn replaces_pending(&self, announced: &Announced) -> bool {
         let id = announced.id();
         let Some(waiting) = self.pending.as_ref().map(|p| p.view()) else { return false };
         let creator = waiting.id.creator;
         waiting.id.id == id.id
             && creator != id.creator
-            && (self.requests.goes(creator) || succeeds(announced, waiting))
+            && (self.requests.is_departing(creator) || succeeds(announced, waiting))
     }
 
-    /// The successor's view is refused for its number: it is shown the view that it has missed.
-    pub(super) fn show_missed_view(&self, src: Uuid, announced: &Announced, cx: &mut Cx<'_>) {
+    /// Sends the local view to a successor that missed it, and whose own view was rejected for its
+    /// number.
+    pub(super) fn send_missed_view(&self, src: Uuid, announced: &Announced, cx: &mut Cx<'_>) {
         let Some(ours) = self.latest() else { return };
         if announced.id().creator == src && succeeds(announced, ours) {
-            self.send_whole_view(src, None, cx);
+            self.send_full_view(src, None, cx);
         }
     }
 
-    /// Whether a member of the view that we have made shows one that keeps it from taking ours: of a
-    /// coordinator that we have excluded, with our number or a higher one.
+    /// Returns whether `theirs`, sent by a member of the view that this member created, prevents
+    /// `src` from accepting that view: it comes from an excluded coordinator and has the same or a
+    /// higher number.
     pub(super) fn was_missed_here(&self, src: Uuid, theirs: &Announced, local: Uuid) -> bool {
         let Announced::Full(theirs, _) = theirs else { return false };
         let id = theirs.id;
@@ -51,18 +55,18 @@ impl Gms {
             && id.creator != src
             && !theirs.is_merge()
             && self.merging.is_none()
-            && self.waiting_merge().is_none()
+            && self.pending_merge().is_none()
             && !matches!(self.role, Role::Leaving(_))
     }
 
-    /// Announces the view that we have made once more, with a number above this one.
+    /// Announces this member's view again, with a view number above `number`.
     pub(super) fn announce_above(&mut self, number: u64, cx: &mut Cx<'_>) {
         let Some(ours) = self.latest().cloned() else { return };
         self.highest_id = self.highest_id.max(number);
-        // Who missed ours has not got what a difference would build on.
+        // Members that rejected the previous announcement lack the base for a delta.
         self.full_view_sent = false;
         self.end_round(cx);
-        let joiners = self.unanswered.iter().copied().filter(|m| ours.contains(*m)).collect();
+        let joiners = self.deferred_joiners.iter().copied().filter(|m| ours.contains(*m)).collect();
         let (leavers, already_in) = (Vec::new(), Vec::new());
         let members = ours.members.to_vec();
         self.announce(&ours, &NextView { members, joiners, leavers, already_in }, cx);

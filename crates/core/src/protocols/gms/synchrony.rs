@@ -1,6 +1,7 @@
-//! View synchrony: views that are installed by all who want it together. Reliable multicast sees to
-//! the messages; here it is decided which changes are synchronous, and where a view begins: joiners
-//! start clean.
+//! View synchrony: view changes in which all members first agree on the delivered messages.
+//!
+//! Reliable multicast handles the messages. This module decides which view changes are synchronous,
+//! and records the digest at the start of each view so that joiners begin exactly there.
 
 use super::Gms;
 use super::member::Windows;
@@ -12,31 +13,32 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// Whether all members of `view` want it.
+/// Returns whether all members of `view` have view synchrony enabled.
 pub(super) fn is_synchronous(view: &View) -> bool {
     view.members.iter().all(|m| capabilities::synchronizes(*m))
 }
 
 impl Gms {
-    /// Whether a view that is announced now must not have a number: those of this member, and of who
-    /// takes part, are not heard before the view is installed.
+    /// Returns whether `view` must be announced without a seqno. During a synchronous view change,
+    /// the participants' multicasts with a seqno are not delivered until the view is installed.
     pub(super) fn announces_unnumbered(&self, view: &View) -> bool {
-        is_synchronous(view) || self.waits_for_all()
+        is_synchronous(view) || self.has_synchronous_pending()
     }
 
-    /// Whether a view waits that all install together.
-    pub(super) fn waits_for_all(&self) -> bool {
+    /// Returns whether a synchronous view is pending.
+    pub(super) fn has_synchronous_pending(&self) -> bool {
         self.pending.as_ref().is_some_and(super::Pending::is_synchronous)
     }
 
-    /// What is said before a view that follows `previous`.
+    /// Reports the change from `previous` to `view` if view synchrony is enabled but does not apply
+    /// to it.
     pub(super) fn check_synchrony(&mut self, previous: &View, view: &View, cx: &mut Cx<'_>) {
         if self.config.view_synchrony && previous.id != view.id && !is_synchronous(view) {
-            self.say_not_synchronous(view.id, cx);
+            self.report_not_synchronous(view.id, cx);
         }
     }
 
-    pub(super) fn say_not_synchronous(&mut self, view: ViewId, cx: &mut Cx<'_>) {
+    pub(super) fn report_not_synchronous(&mut self, view: ViewId, cx: &mut Cx<'_>) {
         if self.unsynchronized.replace(view) == Some(view) {
             return;
         }
@@ -45,8 +47,9 @@ impl Gms {
         cx.notify_app(AppEvent::NotSynchronous { view });
     }
 
-    /// Where `view` begins, which is about to be installed: the windows as they are, those of members
-    /// that a merge brings where it says, and new ones at the start.
+    /// Returns the digest at the start of `view`, which is about to be installed: the current
+    /// windows of existing members, the merge digest for members that a merge adds, and zero for
+    /// joiners.
     pub(super) fn start_of(&self, view: &View, windows: &Windows, cx: &Cx<'_>) -> Option<Digest> {
         if !capabilities::synchronizes(cx.local()) {
             return None;
@@ -64,23 +67,24 @@ impl Gms {
         Some(view.members.iter().map(|m| (*m, entry(*m))).collect())
     }
 
-    /// These hold up the view that waits: a view without them is to take its place.
-    pub(super) fn suspect_silent(&mut self, list: &[Uuid], cx: &mut Cx<'_>) {
-        self.silent.extend(list.iter().filter(|m| !self.requests.goes(**m)));
-        let (by, why) = (cx.local(), Evidence::HoldsUpView);
+    /// Suspects the members that block the pending view, so that a view without them replaces it.
+    pub(super) fn suspect_blockers(&mut self, list: &[Uuid], cx: &mut Cx<'_>) {
+        self.blockers.extend(list.iter().filter(|m| !self.requests.is_departing(**m)));
+        let (by, why) = (cx.local(), Evidence::BlocksView);
         let accused: Vec<Suspicion> =
             list.iter().map(|m| Suspicion { member: *m, by, why }).collect();
         self.suspect(&accused, cx);
     }
 
-    /// A view was installed: who is in it does not hold it up any more.
-    pub(super) fn forgive_silent(&mut self) {
-        for m in core::mem::take(&mut self.silent) {
+    /// Withdraws the suspicions of members that blocked a view, now that one has been installed.
+    pub(super) fn unsuspect_blockers(&mut self) {
+        for m in core::mem::take(&mut self.blockers) {
             self.requests.unsuspect(m);
         }
     }
 
-    /// The view is installed and the application knows: what waited for it goes on.
+    /// Releases the messages that were held for the view change, once the view is installed and the
+    /// application has been notified.
     pub(super) fn thaw(&self, cx: &mut Cx<'_>) {
         if capabilities::synchronizes(cx.local()) {
             cx.raise(Dir::Down, FlushEvent::Thaw);
@@ -88,9 +92,10 @@ impl Gms {
     }
 }
 
-/// An announcement that overtakes what its sender multicast before: without a number.
-pub(super) fn unnumbered(mut announcement: Message, so: bool) -> Message {
-    if so {
+/// If `enabled`, marks an announcement as unreliable. Without a seqno, it can overtake its sender's
+/// earlier multicasts.
+pub(super) fn unnumbered(mut announcement: Message, enabled: bool) -> Message {
+    if enabled {
         announcement.wire.flags |= Flags::NO_RELIABILITY;
     }
     announcement

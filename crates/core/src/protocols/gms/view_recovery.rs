@@ -1,54 +1,57 @@
-//! Looking for a view that was missed. A view is announced once, and JGroups does not repeat it to
-//! those who have not acknowledged it. Where its announcement was the last thing its sender
-//! multicast and got lost, nothing is missing by number; but whoever has the view shows it soon, and
-//! then the view is asked for.
+//! Recovers a missed view.
+//!
+//! JGroups announces a view once and does not retransmit it to members that have not acknowledged
+//! it. If the lost announcement was its sender's last multicast, no seqno gap reveals the loss.
+//! Traffic from members that have the view soon reveals it, and the view is then requested.
 
-use super::{CURIOUS, Gms, Role, payload};
+use super::{Gms, Role, VIEW_RECOVERY, payload};
 use crate::{Cx, Uuid};
 use core::time::Duration;
 
-/// A view that is being announced shows up by other ways at the same time: so long it is given.
+/// Delay before the first request. Evidence of a view can arrive while its announcement is in
+/// flight.
 const GRACE: Duration = Duration::from_millis(500);
-/// Where there is no newer view (another part of a split group is heard, say), the pause grows to
-/// this.
-const LONGEST: Duration = Duration::from_secs(32);
+/// Maximum backoff between requests. The delay grows if there is no newer view, for example when
+/// the evidence comes from another partition.
+const MAX_BACKOFF: Duration = Duration::from_secs(32);
 
-/// What is known of views newer than ours.
+/// Evidence of a view newer than the local one.
 #[derive(Debug, Default)]
 pub(super) struct ViewRecovery {
-    /// Who showed one last.
-    about: Option<Uuid>,
-    /// How long to wait before asking; none before the first time.
-    pause: Option<Duration>,
+    /// The last member that indicated a newer view.
+    source: Option<Uuid>,
+    /// The delay before the next request; `None` before the first.
+    backoff: Option<Duration>,
 }
 
 impl Gms {
-    /// `from` says that it has a newer view, or sends although it is in none that we know.
-    pub(super) fn hear_of_newer_view(&mut self, from: Uuid, cx: &mut Cx<'_>) {
-        // A coordinator makes the views itself, whoever was excluded may be elsewhere, and a view that
-        // waits here is known.
+    /// Schedules a view request because `from` reported a newer view, or sent a message without
+    /// being in any known view.
+    pub(super) fn on_newer_view(&mut self, from: Uuid, cx: &mut Cx<'_>) {
+        // A coordinator creates the views itself, an excluded member may be in another partition,
+        // and a pending view is already known.
         let known = self.pending.is_some();
         if known || !matches!(self.role, Role::Member) || self.excluded.contains(&from) {
             return;
         }
-        self.curiosity.about = Some(from);
-        if cx.armed(CURIOUS).is_none() {
-            cx.arm(CURIOUS, cx.now + self.curiosity.pause.unwrap_or(GRACE));
+        self.recovery.source = Some(from);
+        if cx.armed(VIEW_RECOVERY).is_none() {
+            cx.arm(VIEW_RECOVERY, cx.now + self.recovery.backoff.unwrap_or(GRACE));
         }
     }
 
-    /// The view has not come: a member of our own view is asked, if possible who showed the newer
-    /// one. It answers only if it has another one.
-    pub(super) fn ask_for_newer_view(&mut self, cx: &mut Cx<'_>) {
+    /// Requests the view, which has not arrived in time, from a member of the local view. Prefers
+    /// the member that indicated the newer view. That member responds only if its view differs.
+    pub(super) fn request_newer_view(&mut self, cx: &mut Cx<'_>) {
         let member = matches!(self.role, Role::Member);
         let Some(view) = self.latest().filter(|_| member).cloned() else {
             return;
         };
-        let about = self.curiosity.about.take().filter(|m| view.contains(*m));
-        let whom = about.or_else(|| self.requests.first_staying(&view, None));
-        let Some(whom) = whom.filter(|m| *m != cx.local()) else { return };
-        let pause = self.curiosity.pause.unwrap_or(GRACE);
-        self.curiosity.pause = Some((pause * 2).min(LONGEST));
-        cx.send_down(payload::view_inquiry(whom, view.id));
+        let source = self.recovery.source.take().filter(|m| view.contains(*m));
+        let target = source.or_else(|| self.requests.first_surviving(&view, None));
+        let Some(target) = target.filter(|m| *m != cx.local()) else { return };
+        let backoff = self.recovery.backoff.unwrap_or(GRACE);
+        self.recovery.backoff = Some((backoff * 2).min(MAX_BACKOFF));
+        cx.send_down(payload::view_inquiry(target, view.id));
     }
 }

@@ -1,65 +1,65 @@
-//! Looking for members that were lost: for the first minutes after a view without them, the coordinator
-//! announces its view to them every few seconds. A network that breaks is often whole again soon, and
-//! the regular announcements are up to three quarters of a minute apart.
+//! Probes for lost members. For a few minutes after a view has excluded members, the coordinator
+//! announces its view to them every few seconds. Partitions often heal quickly, whereas the regular
+//! announcements are up to 45 s apart.
 
 use crate::{Cx, Time, Uuid, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// For so long members that were lost are looked for.
-const LOOKS_FOR: Duration = Duration::from_secs(300);
-/// The time between two looks, at least and at most.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(5));
-/// So many are told at a time where there is no multicast.
-const AT_A_TIME: usize = 8;
-/// So many are remembered.
-const MOST: usize = 512;
+/// How long a lost member is probed.
+const PROBE_DURATION: Duration = Duration::from_secs(300);
+/// Minimum and maximum interval between probes.
+const PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(5));
+/// Number of members probed at a time on transports without multicast.
+const BATCH_SIZE: usize = 8;
+/// Maximum number of tracked members.
+const MAX_TRACKED: usize = 512;
 
-/// The members that were lost, and when each is given up.
+/// The lost members, each with the time at which probing ends.
 #[derive(Debug, Default)]
 pub(super) struct LostMemberProbe {
     lost: Vec<(Uuid, Time)>,
-    /// Those that said that they leave.
+    /// Members that have requested to leave.
     leaving: BTreeSet<Uuid>,
 }
 
 impl LostMemberProbe {
-    /// A member has asked to leave: it will not be missed.
+    /// Records that `member` is leaving, so that it is not treated as lost.
     pub(super) fn leaves(&mut self, member: Uuid) {
-        if self.leaving.len() < MOST {
+        if self.leaving.len() < MAX_TRACKED {
             self.leaving.insert(member);
         }
     }
 
-    /// A view takes the place of another one.
+    /// Updates the lost members after a view change.
     pub(super) fn view(&mut self, previous: Option<&View>, view: &View, now: Time) {
-        let until = now + LOOKS_FOR;
+        let until = now + PROBE_DURATION;
         let gone = previous.map(|p| p.without(view)).unwrap_or_default();
         self.lost.retain(|(m, end)| !view.contains(*m) && *end > now && !gone.contains(m));
         let missed = gone.into_iter().filter(|m| !self.leaving.contains(m));
         self.lost.extend(missed.map(|m| (m, until)));
-        let too_many = self.lost.len().saturating_sub(MOST);
+        let too_many = self.lost.len().saturating_sub(MAX_TRACKED);
         self.lost.drain(..too_many);
         self.leaving.retain(|m| view.contains(*m));
     }
 
-    /// Whether anybody is looked for.
-    pub(super) fn is_looking(&mut self, now: Time) -> bool {
+    /// Returns whether any member is still being probed.
+    pub(super) fn is_active(&mut self, now: Time) -> bool {
         self.lost.retain(|(_, end)| *end > now);
         !self.lost.is_empty()
     }
 
-    /// Who is told this time. All have their turn.
+    /// Returns the next members to probe, in round-robin order.
     pub(super) fn next(&mut self) -> Vec<Uuid> {
-        let n = self.lost.len().min(AT_A_TIME);
+        let n = self.lost.len().min(BATCH_SIZE);
         self.lost.rotate_left(n);
         self.lost.iter().rev().take(n).map(|(m, _)| *m).collect()
     }
 
-    /// When to look again.
-    pub(super) fn again(cx: &mut Cx<'_>) -> Time {
-        let pause = cx.rng().duration(PAUSE.0, PAUSE.1);
+    /// Returns the time of the next probe.
+    pub(super) fn next_probe_at(cx: &mut Cx<'_>) -> Time {
+        let pause = cx.rng().duration(PROBE_INTERVAL.0, PROBE_INTERVAL.1);
         cx.now + pause
     }
 }
@@ -70,31 +70,31 @@ mod tests {
     use crate::testing::solo::{id, view};
 
     #[test]
-    fn who_is_missing_in_a_view_is_looked_for_until_it_is_back_or_the_time_is_over() {
+    fn lost_member_is_probed_until_return_or_timeout() {
         let mut r = LostMemberProbe::default();
         r.view(None, &view(1, &[1, 2, 3]), Time::ZERO);
-        assert!(!r.is_looking(Time::ZERO));
+        assert!(!r.is_active(Time::ZERO));
         r.view(Some(&view(1, &[1, 2, 3])), &view(2, &[1]), Time::ZERO);
-        assert!(r.is_looking(Time::ZERO));
+        assert!(r.is_active(Time::ZERO));
         r.view(Some(&view(2, &[1])), &view(3, &[1, 2]), Time::ZERO);
         assert_eq!(r.next(), [id(3)]);
-        assert!(!r.is_looking(Time::ZERO + LOOKS_FOR));
+        assert!(!r.is_active(Time::ZERO + PROBE_DURATION));
     }
 
     #[test]
-    fn who_leaves_is_not_looked_for() {
+    fn leaving_member_is_not_probed() {
         let mut r = LostMemberProbe::default();
         r.leaves(id(2));
         r.view(Some(&view(1, &[1, 2])), &view(2, &[1]), Time::ZERO);
-        assert!(!r.is_looking(Time::ZERO));
+        assert!(!r.is_active(Time::ZERO));
     }
 
     #[test]
-    fn of_many_all_have_their_turn() {
+    fn lost_members_are_probed_round_robin() {
         let mut r = LostMemberProbe::default();
         let all: Vec<u64> = (1..=20).collect();
         r.view(Some(&view(1, &all)), &view(2, &[1]), Time::ZERO);
-        let told: BTreeSet<Uuid> = (0..3).flat_map(|_| r.next()).collect();
-        assert_eq!(told.len(), 19);
+        let probed: BTreeSet<Uuid> = (0..3).flat_map(|_| r.next()).collect();
+        assert_eq!(probed.len(), 19);
     }
 }

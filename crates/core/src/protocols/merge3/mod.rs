@@ -1,15 +1,21 @@
-//! MERGE3: finds out that the group is split.
+//! MERGE3: detects partitions that can reach each other again.
 //!
-//! Every member says at random times which view it has, to whoever can hear it: by multicast, or, on
-//! transports without, to everybody that discovery finds. When different views are about, the views
-//! themselves are fetched and handed to GMS, where the lowest coordinator starts a merge.
+//! Every member announces its view id at random intervals, by multicast or, on transports without
+//! multicast, to every member that discovery finds. If the ids differ, the full views are fetched
+//! and passed to GMS, where the lowest coordinator starts a merge.
 //!
-//! JGroups waits for its regular check, up to 48 s with the presets. Here a view that differs is
-//! answered with our own at once (at most one a second), and the member that would lead the merge
-//! looks into it after a second; another coordinator does so after five, should that member be gone. A
-//! coordinator that hears a multicast of a stranger announces its view too, so that a healed network
-//! shows with the first heartbeat, and it goes on telling members that were lost ([`lost_member_probe`]). Never
-//! changes a view, never keeps an outdated report: all are forgotten at each check and at each view.
+//! JGroups waits for its periodic check, which takes up to 48 s with the presets. This
+//! implementation reacts sooner:
+//!
+//! - A differing view id is answered immediately with the local one, at most once per second.
+//! - The prospective merge leader checks after 1 s. Other coordinators check after 5 s, in case
+//!   that member is gone.
+//! - A coordinator that receives a multicast from a non-member announces its view, so the first
+//!   heartbeat reveals a healed network.
+//! - The coordinator keeps announcing its view to lost members ([`lost_member_probe`]).
+//!
+//! MERGE3 never changes a view. It discards all reports at each check and each view change, so it
+//! keeps no outdated ones.
 
 mod lost_member_probe;
 #[cfg(test)]
@@ -34,19 +40,21 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 attributes! {
-    /// Finds partitions of the group that can reach each other again (JGroups `MERGE3`).
+    /// Detects partitions of the group that can reach each other again (JGroups `MERGE3`).
     pub struct Merge3Config for "MERGE3" {
-        /// The own view is announced no more often than this. Default 1 s; the presets use 10 s.
+        /// Minimum interval between periodic announcements of the local view. Default 1 s; the
+        /// presets use 10 s.
         min_interval: Duration = Duration::from_secs(1),
-        /// The own view is announced after 0.5 to 1.5 times this, at random. Default 10 s; the
-        /// presets use 30 s. Also sets how often all reports are compared, see `check_interval`.
+        /// The local view is announced at random intervals of 0.5 to 1.5 times this value. Default
+        /// 10 s; the presets use 30 s. Also determines the default of `check_interval`.
         max_interval: Duration = Duration::from_secs(10),
-        /// How often reports are compared. Default 0: 1.6 times `max_interval`.
+        /// Interval at which the announced views are compared. Default 0, which means 1.6 times
+        /// `max_interval`.
         check_interval: Duration = Duration::ZERO,
-        /// At most this many members are asked for their views at once. Default 100.
+        /// Maximum number of members whose views are requested at once. Default 100.
         max_participants_in_merge: u32 = 100,
-        /// Whether the transport has real multicast. Set by the preset; if not, members are found
-        /// by discovery and told one by one. Default true.
+        /// Whether the transport supports multicast. If not, announcements are unicast to each
+        /// member that discovery finds. Set by the preset. Default true.
         multicast: bool = true,
     }
 }
@@ -55,60 +63,60 @@ const ANNOUNCE: TimerKey = TimerKey(0);
 const CHECK: TimerKey = TimerKey(1);
 const EARLY: TimerKey = TimerKey(2);
 const REPORTS: TimerKey = TimerKey(3);
-const RECALL: TimerKey = TimerKey(4);
+const PROBE: TimerKey = TimerKey(4);
 
-/// A differing view is answered at most this often.
-const ANSWER_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the leader to be waits before it looks into a difference: views that are being
-/// installed differ for a moment.
+/// Minimum interval between announcements sent in reply to a differing view.
+const REPLY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the prospective merge leader waits before it checks a difference. Views differ briefly
+/// while a new one is being installed.
 const EARLY_CHECK: Duration = Duration::from_secs(1);
-/// How long another coordinator waits for that one to do so.
+/// How long other coordinators wait for the prospective leader before they check themselves.
 const LATER_CHECK: Duration = Duration::from_secs(5);
-/// The longest wait for the views that were asked for.
+/// Maximum wait for requested views.
 const REPORT_WAIT: Duration = Duration::from_secs(2);
-/// The wait for those who are asked because several views name them. Short: most of the views have
-/// answered at once, and who is silent may be dead.
+/// How long to wait for members that are queried because they appear in several views. The wait is
+/// short because most views have already been reported, and a silent member may be dead.
 const SECOND_WAIT: Duration = Duration::from_millis(500);
-/// How many members' reports are kept.
+/// Maximum number of members whose announcements are recorded.
 const MAX_REPORTS: usize = 4096;
 
-/// The views that were asked for.
+/// The state of a round of view requests.
 #[derive(Debug)]
-struct Asking {
+struct ViewRound {
     awaited: BTreeSet<Uuid>,
     asked: BTreeSet<Uuid>,
     views: BTreeMap<Uuid, View>,
-    /// Which view each member announced before.
+    /// The view id that each member announced before this round.
     announced: BTreeMap<Uuid, ViewId>,
 }
 
-/// The protocol. See the module documentation.
+/// The MERGE3 protocol. See the module documentation.
 #[derive(Debug)]
 pub struct Merge3 {
     config: Merge3Config,
-    /// Which view each member said it has, since the last check.
+    /// The view id that each member has announced since the last check.
     reports: BTreeMap<Uuid, ViewId>,
-    asking: Option<Asking>,
-    answered_at: Option<Time>,
+    round: Option<ViewRound>,
+    replied_at: Option<Time>,
     /// The installed view.
     view: Option<Arc<View>>,
-    recall: LostMemberProbe,
+    probe: LostMemberProbe,
     announced: u64,
     received: u64,
     merges: u64,
 }
 
 impl Merge3 {
-    /// With these settings.
+    /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: Merge3Config) -> Self {
         Self {
             config,
             reports: BTreeMap::new(),
-            asking: None,
-            answered_at: None,
+            round: None,
+            replied_at: None,
             view: None,
-            recall: LostMemberProbe::default(),
+            probe: LostMemberProbe::default(),
             announced: 0,
             received: 0,
             merges: 0,
@@ -128,7 +136,7 @@ impl Merge3 {
         cx.arm(ANNOUNCE, cx.now + wait);
     }
 
-    /// Says which view we have, to everybody who can hear it.
+    /// Announces the local view id to all reachable members.
     fn announce(&mut self, cx: &mut Cx<'_>) {
         if cx.group().view.is_none() {
             return;
@@ -146,7 +154,7 @@ impl Merge3 {
         }
     }
 
-    /// Says it to those that discovery found, where they are.
+    /// Announces the local view id to the physical addresses that discovery found.
     fn announce_to(&mut self, found: &[Found], cx: &mut Cx<'_>) {
         if cx.group().view.is_none() {
             return;
@@ -154,13 +162,13 @@ impl Merge3 {
         let local = (cx.local(), cx.group().physical);
         for f in found {
             match f.physical {
-                Some(at) if f.member != local.0 && at != local.1 => self.tell(at, cx),
+                Some(at) if f.member != local.0 && at != local.1 => self.send_info(at, cx),
                 Some(_) | None => {}
             }
         }
     }
 
-    fn tell(&mut self, at: SocketAddr, cx: &mut Cx<'_>) {
+    fn send_info(&mut self, at: SocketAddr, cx: &mut Cx<'_>) {
         self.announced += 1;
         cx.send_down(message(Some(at.into()), own_info(cx), Body::Empty));
     }
@@ -187,10 +195,10 @@ impl Merge3 {
         }
     }
 
-    fn may_answer(&mut self, now: Time) -> bool {
-        let may = self.answered_at.is_none_or(|last| now.since(last) >= ANSWER_INTERVAL);
+    fn may_reply(&mut self, now: Time) -> bool {
+        let may = self.replied_at.is_none_or(|last| now.since(last) >= REPLY_INTERVAL);
         if may {
-            self.answered_at = Some(now);
+            self.replied_at = Some(now);
         }
         may
     }
@@ -206,9 +214,9 @@ impl Merge3 {
         if id.id > own.id.id && own.contains(src) {
             cx.raise(Dir::Up, MembershipEvent::NewerView(src));
         }
-        if self.may_answer(cx.now) {
+        if self.may_reply(cx.now) {
             match at {
-                Some(at) if !self.config.multicast => self.tell(at, cx),
+                Some(at) if !self.config.multicast => self.send_info(at, cx),
                 Some(_) | None => self.announce(cx),
             }
         }
@@ -216,7 +224,8 @@ impl Merge3 {
         if own.coordinator() != local {
             return;
         }
-        // Who made the other view is no rival if it is in ours: that view is outdated.
+        // If the other view's creator is in the local view, the other view is outdated, and its
+        // creator does not compete for leadership.
         let leads = local < id.creator || own.contains(id.creator) || own.contains(src);
         let at = cx.now + if leads { EARLY_CHECK } else { LATER_CHECK };
         if cx.armed(EARLY).is_none_or(|armed| at < armed) {
@@ -224,7 +233,7 @@ impl Merge3 {
         }
     }
 
-    /// Compares what was reported; different views are asked for.
+    /// Compares the announced view ids and requests the full views if they differ.
     fn check(&mut self, cx: &mut Cx<'_>) {
         let Some(own) = cx.group().view.clone() else { return };
         let local = cx.local();
@@ -234,10 +243,11 @@ impl Merge3 {
             by_view.entry(*id).or_insert(*m);
         }
         by_view.entry(own.id).or_insert(local);
-        if by_view.len() < 2 || self.asking.is_some() {
+        if by_view.len() < 2 || self.round.is_some() {
             return;
         }
-        // The creators may be gone, and the reporters may be no coordinators: both are asked.
+        // Query both creators and reporters: a creator may be gone, and a reporter may not be a
+        // coordinator.
         let both = by_view.iter().flat_map(|(id, m)| [id.creator, *m]).filter(|m| *m != local);
         let limit = self.config.max_participants_in_merge as usize;
         let awaited: BTreeSet<Uuid> =
@@ -247,72 +257,71 @@ impl Merge3 {
         }
         let views = [(local, View::clone(&own))].into_iter().collect();
         let asked = awaited.clone();
-        self.asking = Some(Asking { awaited, asked, views, announced });
+        self.round = Some(ViewRound { awaited, asked, views, announced });
         cx.arm(REPORTS, cx.now + (self.check_interval() / 10).min(REPORT_WAIT));
     }
 
     fn receive_view(&mut self, src: Uuid, body: &Body, cx: &mut Cx<'_>) {
-        let Some(asking) = self.asking.as_mut().filter(|a| a.awaited.contains(&src)) else {
+        let Some(round) = self.round.as_mut().filter(|a| a.awaited.contains(&src)) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
         let Some(view) = read_view(body) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
-        asking.awaited.remove(&src);
-        asking.views.insert(src, view);
-        if asking.awaited.is_empty() {
-            self.ask_those_in_several_views(cx);
+        round.awaited.remove(&src);
+        round.views.insert(src, view);
+        if round.awaited.is_empty() {
+            self.query_ambiguous_members(cx);
         }
     }
 
-    /// Members that several of the views name know themselves where they are: whoever was put into
-    /// the wrong part of the group would jump over messages that it could still get.
-    fn ask_those_in_several_views(&mut self, cx: &mut Cx<'_>) {
+    /// Requests the views of members that appear in several views. A member assigned to the wrong
+    /// partition would skip messages that it could still receive.
+    fn query_ambiguous_members(&mut self, cx: &mut Cx<'_>) {
         let limit = self.config.max_participants_in_merge as usize;
-        let Some(asking) = self.asking.as_mut() else { return };
-        let views: BTreeMap<ViewId, &View> = asking.views.values().map(|v| (v.id, v)).collect();
+        let Some(round) = self.round.as_mut() else { return };
+        let views: BTreeMap<ViewId, &View> = round.views.values().map(|v| (v.id, v)).collect();
         let mut named: BTreeMap<Uuid, usize> = BTreeMap::new();
         for m in views.values().flat_map(|v| v.members.iter()) {
             *named.entry(*m).or_default() += 1;
         }
         let several = named.into_iter().filter(|(_, times)| *times > 1).map(|(m, _)| m);
         let unknown: BTreeSet<Uuid> = several
-            .filter(|m| !asking.views.contains_key(m) && !asking.asked.contains(m))
+            .filter(|m| !round.views.contains_key(m) && !round.asked.contains(m))
             .take(limit)
             .collect();
         if unknown.is_empty() {
             return self.report(cx);
         }
-        asking.asked.extend(&unknown);
-        asking.awaited.clone_from(&unknown);
+        round.asked.extend(&unknown);
+        round.awaited.clone_from(&unknown);
         for m in unknown {
             cx.send_down(message(Some(m.into()), Merge3Header::ViewRequest, Body::Empty));
         }
         cx.arm(REPORTS, cx.now + SECOND_WAIT);
     }
 
-    /// Hands different views to GMS.
+    /// Passes the collected views to GMS if they differ.
     fn report(&mut self, cx: &mut Cx<'_>) {
         cx.disarm(REPORTS);
-        let Some(asking) = self.asking.take() else { return };
-        let ids: BTreeSet<ViewId> = asking.views.values().map(|v| v.id).collect();
+        let Some(round) = self.round.take() else { return };
+        let ids: BTreeSet<ViewId> = round.views.values().map(|v| v.id).collect();
         if ids.len() > 1 {
             self.merges += 1;
-            let others =
-                asking.announced.into_iter().filter(|(m, _)| !asking.views.contains_key(m));
+            let others = round.announced.into_iter().filter(|(m, _)| !round.views.contains_key(m));
             let announced = others.collect();
-            let views = asking.views.into_iter().collect();
+            let views = round.views.into_iter().collect();
             cx.raise(Dir::Up, MembershipEvent::MergeViews { views, announced });
         }
     }
 
-    /// A view is being installed: what was reported before it means nothing any more.
+    /// Handles a view change, which invalidates all earlier reports.
     fn view_installed(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         let previous = self.view.replace(Arc::clone(view));
-        self.recall.view(previous.as_deref(), view, cx.now);
-        self.look_again(cx);
+        self.probe.view(previous.as_deref(), view, cx.now);
+        self.schedule_probe(cx);
         self.reports.clear();
-        self.asking = None;
+        self.round = None;
         cx.disarm(REPORTS);
         cx.disarm(EARLY);
         if cx.armed(ANNOUNCE).is_none() {
@@ -323,32 +332,32 @@ impl Merge3 {
 }
 
 impl Merge3 {
-    /// Tells members that were lost which view we have.
-    fn recall(&mut self, cx: &mut Cx<'_>) {
+    /// Announces the local view id to lost members.
+    fn probe_lost_members(&mut self, cx: &mut Cx<'_>) {
         if self.config.multicast {
             self.announce(cx);
         } else {
-            for m in self.recall.next() {
+            for m in self.probe.next() {
                 if let Some(at) = cx.group().addresses.physical(m) {
-                    self.tell(at, cx);
+                    self.send_info(at, cx);
                 }
             }
         }
-        self.look_again(cx);
+        self.schedule_probe(cx);
     }
 
-    fn look_again(&mut self, cx: &mut Cx<'_>) {
+    fn schedule_probe(&mut self, cx: &mut Cx<'_>) {
         let first = self.view.as_ref().is_some_and(|v| v.coordinator() == cx.local());
-        if first && self.recall.is_looking(cx.now) {
-            let at = LostMemberProbe::again(cx);
-            cx.arm(RECALL, at);
+        if first && self.probe.is_active(cx.now) {
+            let at = LostMemberProbe::next_probe_at(cx);
+            cx.arm(PROBE, at);
         } else {
-            cx.disarm(RECALL);
+            cx.disarm(PROBE);
         }
     }
 
-    /// Takes the messages of MERGE3 out of a batch.
-    fn take_own(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+    /// Extracts and handles the MERGE3 messages of a batch.
+    fn extract_messages(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let mut taken: Vec<(Merge3Header, Body)> = Vec::new();
         batch.retain(|m| match m.headers.remove(ProtId::MERGE3) {
@@ -382,7 +391,7 @@ fn own_info(cx: &Cx<'_>) -> Merge3Header {
     }
 }
 
-/// A view as VIEW_RSP carries it: a presence byte and the plain view.
+/// Encodes the payload of VIEW_RSP: a presence byte and the view without subgroups.
 fn body_of(view: &View) -> Body {
     let mut b = BytesMut::new();
     b.bool(true);
@@ -391,7 +400,7 @@ fn body_of(view: &View) -> Body {
     Body::bytes(b.freeze())
 }
 
-/// Reads a VIEW_RSP; a merged view may be followed by its subgroups, which do not matter here.
+/// Decodes the payload of VIEW_RSP. Ignores the subgroups that may follow a merged view.
 fn read_view(body: &Body) -> Option<View> {
     let mut r = Reader::new(body.as_bytes()?.clone());
     if !r.bool("view").ok()? {
@@ -417,7 +426,7 @@ impl Protocol for Merge3 {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        for key in [ANNOUNCE, CHECK, EARLY, REPORTS, RECALL] {
+        for key in [ANNOUNCE, CHECK, EARLY, REPORTS, PROBE] {
             cx.disarm(key);
         }
     }
@@ -425,23 +434,23 @@ impl Protocol for Merge3 {
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         if batch.marks().meets(Marks::of(ProtId::MERGE3)) {
-            self.take_own(batch, cx);
+            self.extract_messages(batch, cx);
         }
-        let stranger = batch.multicast && !batch.is_empty() && !cx.is_member(src);
-        if stranger && cx.group().is_coordinator() && self.may_answer(cx.now) {
+        let non_member = batch.multicast && !batch.is_empty() && !cx.is_member(src);
+        if non_member && cx.group().is_coordinator() && self.may_reply(cx.now) {
             self.announce(cx);
         }
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        if cx.is_member(row.src) { RunFlow::Pass } else { RunFlow::Split }
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        if cx.is_member(run.src) { RunFlow::Pass } else { RunFlow::Split }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.view_installed(v, cx),
             (Dir::Down, Event::Membership(MembershipEvent::Leaves(member))) => {
-                self.recall.leaves(*member)
+                self.probe.leaves(*member)
             }
             (Dir::Down, Event::Membership(MembershipEvent::AnnounceView)) => {
                 self.announce(cx);
@@ -470,9 +479,9 @@ impl Protocol for Merge3 {
                 cx.arm(CHECK, cx.now + self.check_interval());
             }
             EARLY => self.check(cx),
-            RECALL => self.recall(cx),
-            // REPORTS: whoever has not answered by now is not asked again before the next check.
-            _ => self.ask_those_in_several_views(cx),
+            PROBE => self.probe_lost_members(cx),
+            // REPORTS: members that have not responded are not queried again before the next check.
+            _ => self.query_ambiguous_members(cx),
         }
     }
 

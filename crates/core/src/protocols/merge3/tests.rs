@@ -1,11 +1,11 @@
-//! One member with MERGE3, and what it says.
+//! Tests of MERGE3 on a single member.
 
 use super::*;
 use crate::testing::solo::{Solo, id, view};
 use crate::{DiscoveryEvent, MembershipEvent};
 use alloc::boxed::Box;
 
-/// Member 1, coordinator of view 5 with member 2.
+/// Returns member 1, the coordinator of view 5 = {1, 2}.
 fn member(config: Merge3Config) -> Solo {
     let mut s = Solo::new(1, Vec::from([Box::new(Merge3::new(config)) as Box<dyn Protocol>]));
     s.install(view(5, &[1, 2]));
@@ -43,7 +43,7 @@ fn merges(s: &Solo) -> usize {
 }
 
 #[test]
-fn the_own_view_is_announced_again_and_again() {
+fn view_is_announced_periodically() {
     let mut s = member(Merge3Config::default());
     s.run(Duration::from_secs(150));
     let n = kinds(&s.sent()).len();
@@ -51,7 +51,7 @@ fn the_own_view_is_announced_again_and_again() {
 }
 
 #[test]
-fn a_differing_view_is_answered_at_once_but_not_twice_a_second() {
+fn reply_to_differing_view_is_rate_limited() {
     let mut s = member(Merge3Config::default());
     s.arrive(3, info(&view(7, &[3])));
     s.arrive(4, info(&view(8, &[4])));
@@ -59,14 +59,14 @@ fn a_differing_view_is_answered_at_once_but_not_twice_a_second() {
 }
 
 #[test]
-fn the_same_view_is_not_answered() {
+fn matching_view_gets_no_reply() {
     let mut s = member(Merge3Config::default());
     s.arrive(2, info(&view(5, &[1, 2])));
     assert_eq!(kinds(&s.sent()), [""; 0]);
 }
 
 #[test]
-fn without_multicast_the_answer_goes_to_where_the_other_is() {
+fn reply_is_unicast_without_multicast() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
     s.arrive(3, info(&view(7, &[3])));
     let at = SocketAddr::from(([127, 0, 0, 1], 9000));
@@ -74,7 +74,7 @@ fn without_multicast_the_answer_goes_to_where_the_other_is() {
 }
 
 #[test]
-fn without_multicast_those_whom_discovery_finds_are_told() {
+fn announcement_uses_discovery_without_multicast() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
     s.event_down(Event::Membership(MembershipEvent::AnnounceView));
     let at = SocketAddr::from(([127, 0, 0, 1], 9000));
@@ -92,59 +92,60 @@ fn without_multicast_those_whom_discovery_finds_are_told() {
 }
 
 #[test]
-fn the_leader_to_be_fetches_differing_views_and_reports_them() {
+fn prospective_leader_fetches_and_reports_views() {
     let mut s = member(Merge3Config::default());
     s.arrive(3, info(&view(7, &[3])));
     s.run(Duration::from_millis(1100));
     assert!(kinds(&s.sent()).contains(&"ask"));
-    let answer = message(None, Merge3Header::ViewResponse, body_of(&view(7, &[3]))).wire;
-    s.arrive(3, wire::Message { dest: Some(id(1).into()), ..answer });
+    let response = message(None, Merge3Header::ViewResponse, body_of(&view(7, &[3]))).wire;
+    s.arrive(3, wire::Message { dest: Some(id(1).into()), ..response });
     assert_eq!(merges(&s), 1);
 }
 
-/// Views 5 with 1 and 2, and 7 with 3 and 2, are known; member 2 was asked where it is.
+/// Returns a member that knows view 5 = {1, 2} and view 7 = {3, 2}, and has requested the view of
+/// member 2.
 fn with_a_member_in_two_views() -> Solo {
     let mut s = member(Merge3Config::default());
     s.arrive(3, info(&view(7, &[3, 2])));
     s.run(Duration::from_millis(1100));
     s.sent();
-    tell(&mut s, 3, &view(7, &[3, 2]));
+    report_view(&mut s, 3, &view(7, &[3, 2]));
     assert_eq!((kinds(&s.sent()), merges(&s)), (Vec::from(["ask"]), 0));
     s
 }
 
-fn tell(s: &mut Solo, from: u64, v: &View) {
-    let answer = message(None, Merge3Header::ViewResponse, body_of(v)).wire;
-    s.arrive(from, wire::Message { dest: Some(id(1).into()), ..answer });
+fn report_view(s: &mut Solo, from: u64, v: &View) {
+    let response = message(None, Merge3Header::ViewResponse, body_of(v)).wire;
+    s.arrive(from, wire::Message { dest: Some(id(1).into()), ..response });
 }
 
 #[test]
-fn a_member_in_two_views_is_asked_where_it_is() {
+fn member_in_two_views_is_queried() {
     let mut s = with_a_member_in_two_views();
-    tell(&mut s, 2, &view(5, &[1, 2]));
+    report_view(&mut s, 2, &view(5, &[1, 2]));
     assert_eq!(merges(&s), 1);
 }
 
 #[test]
-fn a_member_in_two_views_that_is_silent_is_not_waited_for_long() {
+fn query_of_member_in_two_views_times_out() {
     let mut s = with_a_member_in_two_views();
     s.run(SECOND_WAIT + Duration::from_millis(10));
     assert_eq!(merges(&s), 1);
 }
 
 #[test]
-fn differences_that_are_gone_when_looked_into_are_no_split() {
+fn transient_view_difference_causes_no_merge() {
     let mut s = member(Merge3Config::default());
     s.arrive(2, info(&view(4, &[1, 2])));
     s.run(Duration::from_millis(1100));
-    let answer = message(None, Merge3Header::ViewResponse, body_of(&view(5, &[1, 2]))).wire;
-    s.arrive(2, wire::Message { dest: Some(id(1).into()), ..answer });
+    let response = message(None, Merge3Header::ViewResponse, body_of(&view(5, &[1, 2]))).wire;
+    s.arrive(2, wire::Message { dest: Some(id(1).into()), ..response });
     s.run(Duration::from_secs(5));
     assert_eq!(merges(&s), 0);
 }
 
 #[test]
-fn a_multicast_of_a_stranger_makes_the_coordinator_announce_its_view() {
+fn non_member_multicast_triggers_announcement() {
     let mut s = member(Merge3Config::default());
     s.arrive(9, wire::Message::multicast(Body::Empty));
     s.arrive(9, wire::Message::multicast(Body::Empty));
@@ -154,7 +155,7 @@ fn a_multicast_of_a_stranger_makes_the_coordinator_announce_its_view() {
 }
 
 #[test]
-fn a_view_is_told_to_whoever_asks() {
+fn view_request_from_non_member_is_served() {
     let mut s = member(Merge3Config::default());
     let ask = message(Some(id(1).into()), Merge3Header::ViewRequest, Body::Empty).wire;
     s.arrive(3, ask);
@@ -163,27 +164,27 @@ fn a_view_is_told_to_whoever_asks() {
 }
 
 #[test]
-fn an_older_view_of_our_own_is_looked_into_soon() {
+fn outdated_local_view_is_checked_early() {
     let mut s = member(Merge3Config::default());
-    // Member 3 missed that it was excluded.
+    // Member 3 has not noticed its exclusion.
     s.arrive(3, info(&view(4, &[1, 2, 3])));
     s.run(Duration::from_millis(1100));
     assert!(kinds(&s.sent()).contains(&"ask"));
 }
 
 #[test]
-fn another_coordinator_looks_into_it_later() {
+fn other_coordinators_check_later() {
     let mut s = Solo::new(5, Vec::from([Box::new(Merge3::new(Merge3Config::default())) as _]));
     s.install(view(5, &[5, 6]));
     s.arrive(3, info(&view(7, &[3])));
     s.run(Duration::from_secs(4));
     assert!(!kinds(&s.sent()).contains(&"ask"), "member 3 leads");
     s.run(Duration::from_secs(2));
-    assert!(kinds(&s.sent()).contains(&"ask"), "it does not");
+    assert!(kinds(&s.sent()).contains(&"ask"), "member 3 did not start a merge");
 }
 
 #[test]
-fn members_that_were_lost_are_told_where_there_is_no_multicast() {
+fn lost_members_are_probed_by_unicast() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
     let at = SocketAddr::from(([127, 0, 0, 1], 9000));
     s.install(view(6, &[1, 2, 3]));
@@ -195,10 +196,10 @@ fn members_that_were_lost_are_told_where_there_is_no_multicast() {
     s.install(view(7, &[1, 2]));
     s.sent();
     s.run(Duration::from_secs(11));
-    let told = s.sent().iter().filter(|m| m.dest == Some(at.into())).count();
-    assert!((2..=3).contains(&told), "{told}");
+    let probes = s.sent().iter().filter(|m| m.dest == Some(at.into())).count();
+    assert!((2..=3).contains(&probes), "{probes}");
     s.run(Duration::from_secs(300));
     s.sent();
     s.run(Duration::from_secs(60));
-    assert!(s.sent().iter().all(|m| m.dest != Some(at.into())), "it is given up");
+    assert!(s.sent().iter().all(|m| m.dest != Some(at.into())), "probing has ended");
 }

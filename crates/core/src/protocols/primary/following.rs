@@ -1,34 +1,34 @@
-//! What every member but the leader does: answers beats, and trusts the view as long as that is safe.
+//! The follower role: replies to the leader's heartbeats and holds a lease on the view.
 //!
-//! When the leader begins round *k* it has seen this member's answer to an earlier round; when later
-//! enough members have answered round *k*, then at a moment after that earlier answer enough members
-//! were still in this view. So the trust counts from the answer.
+//! When the leader starts round *k*, it has received this member's reply to an earlier round. If
+//! enough members then reply to round *k*, they were still in this view at some time after that
+//! earlier reply. The follower's lease therefore starts at the time of that reply.
 
 use super::Primary;
-use super::payload::{Answer, Beat, PrimaryPayload, Said, Stage};
+use super::payload::{Content, Heartbeat, PrimaryPayload, Reply, Stage};
 use super::record::Epoch;
 use crate::{Cx, Time, Uuid, ViewId};
 use alloc::collections::VecDeque;
 
-/// Rounds that are remembered.
+/// Number of rounds that are tracked.
 const ROUNDS: usize = 16;
 
-/// What a member knows of the beats of its view.
+/// A follower's record of the heartbeats in its view.
 #[derive(Debug)]
 pub(super) struct Following {
     pub(super) leader: Uuid,
     epoch: Epoch,
     newest: u32,
-    /// When each round was answered first.
-    answered: VecDeque<(u32, Time)>,
-    /// If a round is confirmed, from when on the view may be trusted.
+    /// When this member first replied to each round.
+    replied: VecDeque<(u32, Time)>,
+    /// For each round, the time at which the lease starts if that round is confirmed.
     evidence: VecDeque<(u32, Time)>,
 }
 
 impl Following {
     pub(super) fn new(leader: Uuid, epoch: Epoch) -> Self {
-        let (answered, evidence) = (VecDeque::new(), VecDeque::new());
-        Self { leader, epoch, newest: 0, answered, evidence }
+        let (replied, evidence) = (VecDeque::new(), VecDeque::new());
+        Self { leader, epoch, newest: 0, replied, evidence }
     }
 }
 
@@ -39,29 +39,35 @@ fn remember(list: &mut VecDeque<(u32, Time)>, round: u32, at: Time) {
     }
 }
 
-fn when(list: &VecDeque<(u32, Time)>, round: u32) -> Option<Time> {
+fn time_of(list: &VecDeque<(u32, Time)>, round: u32) -> Option<Time> {
     list.iter().find(|(r, _)| *r == round).map(|(_, at)| *at)
 }
 
 impl Primary {
-    pub(super) fn receive_beat(&mut self, src: Uuid, view: ViewId, beat: Beat, cx: &mut Cx<'_>) {
+    pub(super) fn receive_heartbeat(
+        &mut self,
+        src: Uuid,
+        view: ViewId,
+        heartbeat: Heartbeat,
+        cx: &mut Cx<'_>,
+    ) {
         let Some(f) = self.following.as_mut().filter(|f| f.leader == src && f.epoch.id == view)
         else {
             return;
         };
-        // A beat that comes late says nothing that a later one does not.
-        if beat.round <= f.newest || self.resigned {
+        // A later heartbeat supersedes a delayed one.
+        if heartbeat.round <= f.newest || self.resigned {
             return;
         }
-        f.newest = beat.round;
-        f.epoch.lease = beat.lease;
-        remember(&mut f.answered, beat.round, cx.now);
-        if let Some(at) = when(&f.answered, beat.heard) {
-            remember(&mut f.evidence, beat.round, at);
+        f.newest = heartbeat.round;
+        f.epoch.lease = heartbeat.lease;
+        remember(&mut f.replied, heartbeat.round, cx.now);
+        if let Some(at) = time_of(&f.replied, heartbeat.heard) {
+            remember(&mut f.evidence, heartbeat.round, at);
         }
-        let trusted_from = when(&f.evidence, beat.confirmed);
+        let trusted_from = time_of(&f.evidence, heartbeat.confirmed);
         let epoch = f.epoch.clone();
-        match (beat.stage, beat.past) {
+        match (heartbeat.stage, heartbeat.past) {
             (Stage::Agreed, Some(past)) if self.stage < Stage::Agreed => {
                 self.record.attempt(epoch, &past);
                 self.stage = Stage::Agreed;
@@ -72,12 +78,12 @@ impl Primary {
             (Stage::Refused, _) if self.stage == Stage::Asked => self.stage = Stage::Refused,
             (Stage::Asked | Stage::Refused | Stage::Agreed | Stage::Formed, _) => {}
         }
-        let record = (beat.stage == Stage::Asked).then(|| self.record.clone());
+        let record = (heartbeat.stage == Stage::Asked).then(|| self.record.clone());
         let (stage, rules) = (self.stage, self.rules());
-        let answer = Answer { round: beat.round, stage, rules, record };
-        cx.send_down(PrimaryPayload { view, said: Said::Answer(answer) }.message(src));
+        let reply = Reply { round: heartbeat.round, stage, rules, record };
+        cx.send_down(PrimaryPayload { view, content: Content::Reply(reply) }.message(src));
         if let Some(from) = trusted_from {
-            self.trust_until(from + beat.lease, cx);
+            self.trust_until(from + heartbeat.lease, cx);
         }
         self.publish(cx);
     }

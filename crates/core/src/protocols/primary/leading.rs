@@ -1,35 +1,37 @@
-//! The leader's half: asks what the members of its view know, decides whether the view may be the
-//! primary one, has all agree to it, waits until nobody outside trusts an earlier view, and then keeps
-//! the trust of all alive.
+//! The leader role: collects the members' records, decides whether the view may be primary, obtains
+//! the agreement of all members, waits until the leases on earlier views have expired, and then
+//! keeps renewing the members' leases.
 //!
-//! One message does all of it, the beat, and its answer: both are repeated for ever, so neither needs
-//! to be reliable.
+//! Every step uses the same heartbeat and reply messages. Both are repeated indefinitely, so
+//! neither needs to be reliable.
 
-use super::payload::{Answer, Beat, PrimaryPayload, Said, Stage};
-use super::record::{Epoch, Past, Record, staying};
-use super::{BEAT, Primary};
+use super::payload::{Content, Heartbeat, PrimaryPayload, Reply, Stage};
+use super::record::{Epoch, Past, Record, remaining};
+use super::{HEARTBEAT, Primary};
 use crate::{AppEvent, Cx, Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Rounds whose answers still count.
+/// Number of recent rounds whose replies still count.
 const ROUNDS: usize = 8;
-/// Beats that follow an answered one at once, so that everybody trusts a new view soon.
+/// Number of heartbeats sent as soon as the previous one is answered, so that all members obtain a
+/// lease on a new view quickly.
 const EAGER: u8 = 3;
 
-/// How far a leader is.
+/// The leader's progress in the current view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Not everybody has said what it knows.
+    /// Collecting the members' records.
     Asking,
-    /// The view may not be primary; some may not know yet.
+    /// The view may not be primary. Some members may not know yet.
     Refused,
-    /// It may; not everybody has agreed.
+    /// The view may be primary. Not all members have agreed yet.
     Agreeing,
-    /// All have; until then somebody outside may trust an earlier view.
+    /// All members have agreed. Until `until`, a member outside the view may hold a lease on an
+    /// earlier one.
     Waiting { until: Time },
-    /// It is primary. So many beats follow the answers at once.
+    /// The view is primary. `eager` more heartbeats are sent as soon as all replies have arrived.
     Formed { eager: u8 },
 }
 
@@ -48,10 +50,10 @@ impl Step {
 struct Round {
     number: u32,
     at: Time,
-    answered: BTreeSet<Uuid>,
+    replied: BTreeSet<Uuid>,
 }
 
-/// What a leader knows of its view.
+/// The leader's state for its view.
 #[derive(Debug)]
 pub(super) struct Leading {
     epoch: Epoch,
@@ -59,9 +61,9 @@ pub(super) struct Leading {
     step: Step,
     round: u32,
     rounds: VecDeque<Round>,
-    /// The newest round that each has answered.
+    /// The latest round to which each member has replied.
     heard: BTreeMap<Uuid, u32>,
-    /// How far each has come.
+    /// The stage that each member has reached.
     stages: BTreeMap<Uuid, Stage>,
     records: BTreeMap<Uuid, Record>,
     past: Past,
@@ -85,42 +87,42 @@ impl Leading {
         }
     }
 
-    /// Who has not come as far as the leader.
+    /// Returns the members that have not reached the leader's stage.
     pub(super) fn awaited(&self) -> Vec<Uuid> {
         let stage = self.step.stage();
         let behind = |m: &&Uuid| self.stages.get(m).is_none_or(|s| *s < stage);
         self.others.iter().filter(behind).copied().collect()
     }
 
-    fn all_have_come(&self) -> bool {
+    fn all_caught_up(&self) -> bool {
         self.awaited().is_empty()
     }
 
     fn begin_round(&mut self, local: Uuid, now: Time) {
         self.round += 1;
-        self.rounds.push_back(Round { number: self.round, at: now, answered: [local].into() });
+        self.rounds.push_back(Round { number: self.round, at: now, replied: [local].into() });
         if self.rounds.len() > ROUNDS {
             self.rounds.pop_front();
         }
     }
 
-    fn newest_is_answered_by_all(&self) -> bool {
-        self.rounds.back().is_some_and(|r| self.others.iter().all(|m| r.answered.contains(m)))
+    fn all_replied_to_latest(&self) -> bool {
+        self.rounds.back().is_some_and(|r| self.others.iter().all(|m| r.replied.contains(m)))
     }
 }
 
 impl Primary {
-    /// Sends everybody a beat.
-    pub(super) fn beat(&mut self, cx: &mut Cx<'_>) {
+    /// Sends a heartbeat to every other voter.
+    pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_>) {
         let interval = self.interval();
         let Some(lead) = self.leading.as_mut() else { return };
-        if lead.step == Step::Refused && lead.all_have_come() {
-            return cx.disarm(BEAT);
+        if lead.step == Step::Refused && lead.all_caught_up() {
+            return cx.disarm(HEARTBEAT);
         }
         lead.begin_round(cx.local(), cx.now);
         let past = (lead.step.stage() == Stage::Agreed).then(|| lead.past.clone());
         for m in &lead.others {
-            let beat = Beat {
+            let heartbeat = Heartbeat {
                 round: lead.round,
                 stage: lead.step.stage(),
                 heard: lead.heard.get(m).copied().unwrap_or(0),
@@ -128,43 +130,44 @@ impl Primary {
                 lease: lead.epoch.lease,
                 past: past.clone(),
             };
-            let said = PrimaryPayload { view: lead.epoch.id, said: Said::Beat(beat) };
-            cx.send_down(said.message(*m));
+            let content =
+                PrimaryPayload { view: lead.epoch.id, content: Content::Heartbeat(heartbeat) };
+            cx.send_down(content.message(*m));
         }
-        cx.arm(BEAT, cx.now + interval);
-        self.look_for_contact(cx);
-        self.lead_on(cx);
+        cx.arm(HEARTBEAT, cx.now + interval);
+        self.renew_lease(cx);
+        self.advance(cx);
     }
 
-    pub(super) fn receive_answer(&mut self, src: Uuid, answer: Answer, cx: &mut Cx<'_>) {
+    pub(super) fn receive_reply(&mut self, src: Uuid, reply: Reply, cx: &mut Cx<'_>) {
         let rules = self.rules();
         let Some(lead) = self.leading.as_mut().filter(|l| l.others.contains(&src)) else { return };
-        if answer.round == 0 || answer.round > lead.round {
+        if reply.round == 0 || reply.round > lead.round {
             return;
         }
-        if answer.rules != rules && lead.step == Step::Asking {
+        if reply.rules != rules && lead.step == Step::Asking {
             cx.notify_app(AppEvent::PrimaryRulesDiffer { member: src });
             self.rules_differ += 1;
             return self.refuse(cx);
         }
         let heard = lead.heard.entry(src).or_insert(0);
-        *heard = (*heard).max(answer.round);
-        if let Some(r) = lead.rounds.iter_mut().find(|r| r.number == answer.round) {
-            r.answered.insert(src);
+        *heard = (*heard).max(reply.round);
+        if let Some(r) = lead.rounds.iter_mut().find(|r| r.number == reply.round) {
+            r.replied.insert(src);
         }
-        let stage = lead.stages.entry(src).or_insert(answer.stage);
-        *stage = (*stage).max(answer.stage);
-        if let Some(record) = answer.record {
+        let stage = lead.stages.entry(src).or_insert(reply.stage);
+        *stage = (*stage).max(reply.stage);
+        if let Some(record) = reply.record {
             self.record.resigned.extend(record.resigned.iter().copied());
             lead.records.insert(src, record);
         }
-        self.look_for_contact(cx);
-        self.lead_on(cx);
-        self.hurry(cx);
+        self.renew_lease(cx);
+        self.advance(cx);
+        self.send_eager_heartbeat(cx);
     }
 
-    /// Takes the next steps, if nothing hinders them.
-    pub(super) fn lead_on(&mut self, cx: &mut Cx<'_>) {
+    /// Advances through all steps whose conditions are met.
+    pub(super) fn advance(&mut self, cx: &mut Cx<'_>) {
         let rules = self.rules();
         let Some(lead) = self.leading.as_mut() else { return };
         let voters: BTreeSet<Uuid> = lead.epoch.voters.iter().copied().collect();
@@ -184,23 +187,23 @@ impl Primary {
                 lead.past = past;
                 lead.step = Step::Agreeing;
                 self.stage = Stage::Agreed;
-                self.beat(cx);
+                self.heartbeat(cx);
             }
-            Step::Agreeing if lead.all_have_come() => {
+            Step::Agreeing if lead.all_caught_up() => {
                 let elsewhere = lead.past.trusted_elsewhere(&voters, &self.record.resigned);
                 let until = cx.now + elsewhere + elsewhere / DRIFT;
                 lead.step = Step::Waiting { until };
-                self.lead_on(cx);
+                self.advance(cx);
             }
             Step::Waiting { until } if until <= cx.now => {
                 lead.step = Step::Formed { eager: EAGER };
                 let epoch = lead.epoch.clone();
                 self.form(epoch, cx);
-                self.beat(cx);
+                self.heartbeat(cx);
             }
             Step::Waiting { until } => {
-                let next = cx.armed(BEAT).map_or(until, |at| at.min(until));
-                cx.arm(BEAT, next);
+                let next = cx.armed(HEARTBEAT).map_or(until, |at| at.min(until));
+                cx.arm(HEARTBEAT, next);
             }
             Step::Asking | Step::Agreeing | Step::Refused | Step::Formed { .. } => {}
         }
@@ -211,27 +214,28 @@ impl Primary {
         lead.step = Step::Refused;
         self.stage = Stage::Refused;
         self.publish(cx);
-        self.beat(cx);
+        self.heartbeat(cx);
     }
 
-    /// The first beats of a primary view follow each other quickly.
-    fn hurry(&mut self, cx: &mut Cx<'_>) {
+    /// Sends the first heartbeats of a primary view without waiting for the timer.
+    fn send_eager_heartbeat(&mut self, cx: &mut Cx<'_>) {
         let Some(lead) = self.leading.as_mut() else { return };
         if let Step::Formed { eager: eager @ 1.. } = lead.step
-            && lead.newest_is_answered_by_all()
+            && lead.all_replied_to_latest()
         {
             lead.step = Step::Formed { eager: eager - 1 };
-            self.beat(cx);
+            self.heartbeat(cx);
         }
     }
 
-    /// Which round enough members have answered: so long after its beginning the view can be trusted.
-    fn look_for_contact(&mut self, cx: &mut Cx<'_>) {
+    /// Finds the latest round to which enough members have replied, and extends the lease from the
+    /// start of that round.
+    fn renew_lease(&mut self, cx: &mut Cx<'_>) {
         let rules = self.rules();
         let Some(lead) = self.leading.as_mut() else { return };
-        let base = staying(&lead.epoch.voters, &self.record.resigned);
-        let answered = |r: &&Round| rules.may_follow(&base, &r.answered);
-        let Some(newest) = lead.rounds.iter().rev().find(answered) else { return };
+        let base = remaining(&lead.epoch.voters, &self.record.resigned);
+        let replied = |r: &&Round| rules.may_follow(&base, &r.replied);
+        let Some(newest) = lead.rounds.iter().rev().find(replied) else { return };
         if newest.number > lead.confirmed {
             lead.confirmed = newest.number;
             let until = newest.at + lead.epoch.lease;
@@ -240,10 +244,10 @@ impl Primary {
     }
 }
 
-/// The clocks of members differ by one part in this many at most.
+/// The clock rates of members are assumed to differ by at most one part in this many.
 const DRIFT: u32 = 50;
 
-/// Rounds up, as the wire has milliseconds.
+/// Rounds `d` up to whole milliseconds, the resolution of the wire format.
 pub(super) fn whole_millis(d: Duration) -> Duration {
     Duration::from_millis(d.as_nanos().div_ceil(1_000_000) as u64)
 }

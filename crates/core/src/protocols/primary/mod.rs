@@ -1,22 +1,23 @@
-//! PRIMARY: which part of a split group goes on (not in JGroups).
+//! PRIMARY: decides which partition of a group may continue (not in JGroups).
 //!
-//! Every view is, to each of its members, the *primary* one, or not, or it does not know. Two members
-//! never take different views for primary ones at the same time, whatever the network does to them,
-//! and the primary views form one chain: by default each contains more than half of what is left of
-//! the one before.
+//! Each member considers its view *primary*, not primary, or unknown. Regardless of network
+//! behaviour, two members never consider different views primary at the same time. The primary
+//! views form a single chain: by default, each contains a majority of those members of the previous
+//! one that have not left.
 //!
-//! The members of a view tell its first one, the *leader*, which views they know to have been primary
-//! and which may have become so (dynamic voting: Yeger Lotem, Keidar, Dolev, 1997). If all these
-//! allow this one as their successor, everybody agrees to it; when all have, it is primary. That can
-//! be lost in a view change, so a member remembers what it agreed to until it knows more.
+//! The protocol is dynamic voting (Yeger Lotem, Keidar and Dolev, 1997). The members of a view
+//! report to its first voter, the *leader*, which views they know to have been primary and which
+//! may have become primary. If the new view is a valid successor of all these, every member agrees
+//! to it, and it is primary once all have. A view change can interrupt the agreement, so a member
+//! remembers each attempt until it learns the outcome.
 //!
-//! A member that is cut off must say so before others go on without it. So everybody trusts its view
-//! for a time (`lease`) after it was last in contact with enough members, and the leader of a view
-//! that excludes others waits so long before it calls it primary. Members that leave say that they
-//! trust nothing any more; nobody waits for those.
+//! A partitioned member must stop considering its view primary before the others continue without
+//! it. Each member therefore trusts its view only for `lease` after its last contact with enough
+//! members, and the leader of a view that excludes members waits that long before declaring it
+//! primary. A leaving member resigns, giving up its lease, so the others need not wait for it.
 //!
-//! [`rules`] has the policies, [`record`] what is remembered, [`leading`] and [`following`] the two
-//! halves, [`payload`] the messages. Members without this protocol have no vote.
+//! [`rules`] contains the policies, [`record`] the voting history, [`leading`] and [`following`]
+//! the two roles, and [`payload`] the messages. Members without this protocol have no vote.
 
 mod following;
 mod leading;
@@ -28,7 +29,7 @@ mod tests;
 
 use self::following::Following;
 use self::leading::{Leading, whole_millis};
-use self::payload::{PrimaryPayload, Said, Stage};
+use self::payload::{Content, PrimaryPayload, Stage};
 use self::record::{Epoch, Record};
 pub use self::rules::PrimaryPolicy;
 use self::rules::Rules;
@@ -44,56 +45,56 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 crate::attributes! {
-    /// Which part of a split group goes on, and what becomes of the others (not in JGroups).
+    /// Decides which partition of a group may continue, and how the others behave (not in JGroups).
     pub struct PrimaryConfig for "PRIMARY" {
-        /// Which part of a split group is the primary one: `keep_majority` (default), `static_quorum`
-        /// or `keep_oldest`. All members must have the same.
+        /// How the primary partition is chosen: `keep_majority` (default), `static_quorum` or
+        /// `keep_oldest`. Must be the same on all members.
         policy: PrimaryPolicy = PrimaryPolicy::KeepMajority,
-        /// With `static_quorum`: how many members make a view primary. With the others: how many the
-        /// first primary view must have. More than half of all members that are ever started; must be
-        /// set, and be the same at all members.
+        /// With `static_quorum`, the number of members that make a view primary. With the other
+        /// policies, the minimum size of the first primary view. Required. Must be more than half
+        /// of all members that are ever started, and the same on all members.
         quorum: u32 = 0,
-        /// How long a member trusts its view without contact to enough others, and how long a view
-        /// that excludes others waits before it is primary. Default 3 s.
+        /// How long a member considers its view primary without contact to enough other members,
+        /// and how long a view that excludes members waits before it becomes primary. Default 3 s.
         lease: Duration = Duration::from_secs(3),
-        /// What a member does that is not in the primary part: `report` it (default), `refuse` to
-        /// send, or `leave` the group.
+        /// How a member outside the primary partition behaves: `report` the status (default),
+        /// `refuse` to send, or `leave` the group.
         minority: Minority = Minority::Report,
     }
 }
 
-const BEAT: TimerKey = TimerKey(0);
+const HEARTBEAT: TimerKey = TimerKey(0);
 const LAPSE: TimerKey = TimerKey(1);
 
-/// Beats per lease.
-const BEATS: u32 = 5;
+/// Number of heartbeats per lease period.
+const HEARTBEATS_PER_LEASE: u32 = 5;
 
-/// The protocol. See the module documentation.
+/// The PRIMARY protocol. See the module documentation.
 #[derive(Debug)]
 pub struct Primary {
     config: PrimaryConfig,
     record: Record,
-    /// How far this member has come in the installed view.
+    /// The stage that this member has reached in the installed view.
     stage: Stage,
     trusted_until: Option<Time>,
     leading: Option<Leading>,
     following: Option<Following>,
-    /// This member has said that it leaves.
+    /// Whether this member has announced that it is leaving.
     resigned: bool,
     /// Whether the last view that became primary here had no predecessor.
     is_first: bool,
     view: Option<Epoch>,
-    /// What was last made known.
+    /// The status last reported to the application.
     published: Option<PrimaryStatus>,
-    /// What was last stated as a fact.
-    stated: Option<PrimaryClaim>,
+    /// The claim last emitted as a trace event.
+    traced: Option<PrimaryClaim>,
     formed: u64,
     lapsed: u64,
     rules_differ: u64,
 }
 
 impl Primary {
-    /// With these settings.
+    /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: PrimaryConfig) -> Self {
         Self {
@@ -107,7 +108,7 @@ impl Primary {
             is_first: false,
             view: None,
             published: None,
-            stated: None,
+            traced: None,
             formed: 0,
             lapsed: 0,
             rules_differ: 0,
@@ -119,10 +120,11 @@ impl Primary {
     }
 
     fn interval(&self) -> Duration {
-        self.config.lease / BEATS
+        self.config.lease / HEARTBEATS_PER_LEASE
     }
 
-    /// A view is installed: whatever was said about the last one is over.
+    /// Restarts the agreement for a newly installed view, discarding the stage and lease of the
+    /// previous one.
     fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let voters: Vec<Uuid> =
             view.members.iter().copied().filter(|m| capabilities::votes(*m)).collect();
@@ -133,21 +135,21 @@ impl Primary {
         self.leading = None;
         self.following = None;
         self.view = Some(epoch.clone());
-        cx.disarm(BEAT);
+        cx.disarm(HEARTBEAT);
         self.publish(cx);
         match epoch.voters.first() {
-            // The others do not wait for us any more: we may trust nothing, and lead nobody to.
+            // The others no longer wait for this member, so it must neither hold nor grant a lease.
             _ if self.resigned => {}
             Some(leader) if *leader == local => {
                 self.leading = Some(Leading::new(epoch, local));
-                self.beat(cx);
+                self.heartbeat(cx);
             }
             Some(leader) => self.following = Some(Following::new(*leader, epoch)),
             None => {}
         }
     }
 
-    /// Contact with enough members: the view may be trusted until then.
+    /// Extends the lease to `until` after contact with enough members.
     fn trust_until(&mut self, until: Time, cx: &mut Cx<'_>) {
         self.trusted_until = self.trusted_until.max(Some(until));
         self.publish(cx);
@@ -170,19 +172,19 @@ impl Primary {
         PrimaryClaim { primary_status, until, minority, is_first }
     }
 
-    /// States what is new in the claim.
-    fn state(&mut self, claim: PrimaryClaim, cx: &mut Cx<'_>) {
+    /// Emits a trace event if the claim or the status has changed.
+    fn trace_claim(&mut self, claim: PrimaryClaim, cx: &mut Cx<'_>) {
         let primary_status = claim.at(cx.now);
         let Some(view) = self.view.as_ref().map(|e| e.id) else { return };
-        if self.published == Some(primary_status) && self.stated == Some(claim) {
+        if self.published == Some(primary_status) && self.traced == Some(claim) {
             return;
         }
-        self.stated = Some(claim);
+        self.traced = Some(claim);
         let lasts = claim.until.since(cx.now);
         cx.trace(|| Trace::Primary { view, primary_status, lasts });
     }
 
-    /// The installed view has become the primary one.
+    /// Records that the installed view has become primary.
     fn form(&mut self, epoch: Epoch, cx: &mut Cx<'_>) {
         let view = epoch.id;
         self.is_first = self.record.formed.is_none();
@@ -192,13 +194,13 @@ impl Primary {
         cx.trace(|| Trace::PrimaryFormed { view });
     }
 
-    /// Makes known what this member says of its view now.
+    /// Publishes this member's current claim about its view.
     fn publish(&mut self, cx: &mut Cx<'_>) {
         let claim = self.claim();
         let was_primary = cx.group().is_primary(cx.now);
         cx.change(GroupChange::Primary(claim));
         let primary_status = claim.at(cx.now);
-        self.state(claim, cx);
+        self.trace_claim(claim, cx);
         match primary_status {
             PrimaryStatus::Yes => cx.arm(LAPSE, claim.until),
             PrimaryStatus::No | PrimaryStatus::Unknown => cx.disarm(LAPSE),
@@ -216,14 +218,14 @@ impl Primary {
     }
 
     fn receive(&mut self, src: Uuid, payload: PrimaryPayload, cx: &mut Cx<'_>) {
-        let PrimaryPayload { view, said } = payload;
-        match said {
-            Said::Beat(beat) => self.receive_beat(src, view, beat, cx),
-            Said::Answer(answer) if self.view.as_ref().is_some_and(|e| e.id == view) => {
-                self.receive_answer(src, answer, cx);
+        let PrimaryPayload { view, content } = payload;
+        match content {
+            Content::Heartbeat(heartbeat) => self.receive_heartbeat(src, view, heartbeat, cx),
+            Content::Reply(reply) if self.view.as_ref().is_some_and(|e| e.id == view) => {
+                self.receive_reply(src, reply, cx);
             }
-            Said::Answer(_) => {}
-            Said::Resign => self.note_resignation(src),
+            Content::Reply(_) => {}
+            Content::Resign => self.note_resignation(src),
         }
     }
 
@@ -232,8 +234,8 @@ impl Primary {
         self.record.keep_resigned_of(self.view.as_ref());
     }
 
-    /// This member leaves: from now on it says nothing of any view, and the others need not wait
-    /// for it.
+    /// Resigns because this member is leaving. It makes no further claims about any view, so the
+    /// others need not wait for its lease.
     fn resign(&mut self, cx: &mut Cx<'_>) {
         if core::mem::replace(&mut self.resigned, true) {
             return;
@@ -241,7 +243,9 @@ impl Primary {
         if let Some(epoch) = &self.view {
             let local = cx.local();
             for m in epoch.voters.iter().filter(|m| **m != local) {
-                cx.send_down(PrimaryPayload { view: epoch.id, said: Said::Resign }.message(*m));
+                cx.send_down(
+                    PrimaryPayload { view: epoch.id, content: Content::Resign }.message(*m),
+                );
             }
         }
         self.close(cx);
@@ -250,7 +254,7 @@ impl Primary {
     fn close(&mut self, cx: &mut Cx<'_>) {
         (self.leading, self.following) = (None, None);
         (self.stage, self.trusted_until) = (Stage::Asked, None);
-        cx.disarm(BEAT);
+        cx.disarm(HEARTBEAT);
         self.publish(cx);
         self.view = None;
     }
@@ -308,7 +312,7 @@ impl Protocol for Primary {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.resigned = false,
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => self.resign(cx),
-            // It has resigned before it asked to leave.
+            // A member resigns before it requests to leave.
             (Dir::Up, Event::Membership(MembershipEvent::Leaves(member))) => {
                 self.note_resignation(*member)
             }
@@ -319,7 +323,7 @@ impl Protocol for Primary {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            BEAT => self.beat(cx),
+            HEARTBEAT => self.heartbeat(cx),
             _ => {
                 self.lapsed += 1;
                 self.publish(cx);

@@ -1,6 +1,7 @@
-//! What members tell each other about primary views. The payload is ours and travels between members
-//! whose identity says that they understand it, unnumbered, under RSVP's REQ_ONLY header, which nobody
-//! else sends with a payload (docs/reference/wire-extensions.md).
+//! The messages of PRIMARY (docs/reference/wire-extensions.md).
+//!
+//! They are an rgroups extension, sent unreliably and only between members that advertise the
+//! capability. They use RSVP's REQ_ONLY header, which JGroups never sends with a payload.
 
 use super::record::{Epoch, Past, Record};
 use super::rules::{PrimaryPolicy, Rules};
@@ -13,71 +14,71 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The layout, and what follows it; a flush has 1.
+/// The first byte of the payload, which identifies its layout. Flush payloads use 1.
 const VERSION: u8 = 2;
-/// An identity.
-const MEMBER: usize = 16;
-/// The least that an epoch takes.
-const EPOCH: usize = 8 + MEMBER + 4 + 2;
+/// Encoded size of a member UUID, in bytes.
+const MEMBER_LEN: usize = 16;
+/// Minimum encoded size of an epoch, in bytes.
+const MIN_EPOCH_LEN: usize = 8 + MEMBER_LEN + 4 + 2;
 
-/// How far the members of a view have come.
+/// The progress of the agreement on a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// The leader is asking what everybody knows.
+    /// The leader is collecting the members' records.
     Asked,
-    /// It may not be primary.
+    /// The view may not be primary.
     Refused,
-    /// It may; all agree to it.
+    /// The view may be primary, and the members are agreeing to it.
     Agreed,
-    /// It is primary.
+    /// The view is primary.
     Formed,
 }
 
-/// From the leader of a view.
+/// A heartbeat from the leader of a view.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Beat {
-    /// Counts the leader's beats in this view, from 1.
+pub(super) struct Heartbeat {
+    /// The number of this heartbeat within the view, starting at 1.
     pub(super) round: u32,
     pub(super) stage: Stage,
-    /// The newest round that the receiver has answered, as far as the leader knows; 0: none.
+    /// The latest round for which the leader has the receiver's reply, or 0.
     pub(super) heard: u32,
-    /// The newest round that enough members have answered; 0: none.
+    /// The latest round to which enough members have replied, or 0.
     pub(super) confirmed: u32,
-    /// How long that may be trusted.
+    /// The duration of the lease that a confirmed round grants.
     pub(super) lease: Duration,
-    /// With [`Stage::Agreed`]: what to take over.
+    /// With [`Stage::Agreed`]: the combined history for the receiver to adopt.
     pub(super) past: Option<Past>,
 }
 
-/// To the leader.
+/// A member's reply to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct Reply {
     pub(super) round: u32,
-    /// How far the sender has come.
+    /// The stage that the sender has reached.
     pub(super) stage: Stage,
     pub(super) rules: Rules,
-    /// To [`Stage::Asked`]: what the sender knows.
+    /// In reply to [`Stage::Asked`]: the sender's record.
     pub(super) record: Option<Record>,
 }
 
-/// What is said.
+/// The content of a PRIMARY message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Said {
-    Beat(Beat),
-    Answer(Answer),
-    /// The sender leaves the group: it trusts no view any more and agrees to none.
+pub(super) enum Content {
+    Heartbeat(Heartbeat),
+    Reply(Reply),
+    /// The sender is leaving the group. It gives up its lease and agrees to no further view.
     Resign,
 }
 
-/// What is said about a view.
+/// A PRIMARY message and the view that it refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PrimaryPayload {
     pub(super) view: ViewId,
-    pub(super) said: Said,
+    pub(super) content: Content,
 }
 
 impl PrimaryPayload {
-    /// The message that tells `to`.
+    /// Builds the message that carries this payload to `to`.
     pub(super) fn message(&self, to: Uuid) -> wire::Message {
         let header = RsvpHeader { kind: RsvpKind::RequestOnly, id: 0 };
         wire::Message::unicast(to, Body::bytes(self.to_bytes()))
@@ -85,12 +86,13 @@ impl PrimaryPayload {
             .with_header(ProtId::RSVP, Header::Rsvp(header))
     }
 
-    /// What `m` says, if it is one of ours. `Some(Err)`: it is, and makes no sense.
+    /// Decodes the payload of `m`. Returns `None` if `m` is not a PRIMARY message, and
+    /// `Some(Err(_))` if it is a malformed one.
     pub(super) fn read(m: &Message) -> Option<Decoded<Self>> {
         let header = m.headers.get(ProtId::RSVP);
-        let ours =
+        let has_header =
             matches!(header, Some(Header::Rsvp(RsvpHeader { kind: RsvpKind::RequestOnly, id: 0 })));
-        let bytes = m.body.as_bytes().filter(|b| ours && b.first() == Some(&VERSION))?;
+        let bytes = m.body.as_bytes().filter(|b| has_header && b.first() == Some(&VERSION))?;
         Some(Self::from_bytes(bytes.clone()))
     }
 }
@@ -98,14 +100,14 @@ impl PrimaryPayload {
 impl Encode for PrimaryPayload {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(VERSION);
-        w.u8(match &self.said {
-            Said::Beat(_) => 1,
-            Said::Answer(_) => 2,
-            Said::Resign => 3,
+        w.u8(match &self.content {
+            Content::Heartbeat(_) => 1,
+            Content::Reply(_) => 2,
+            Content::Resign => 3,
         });
         write_view(self.view, w);
-        match &self.said {
-            Said::Beat(b) => {
+        match &self.content {
+            Content::Heartbeat(b) => {
                 w.u32(b.round);
                 w.u8(stage_code(b.stage));
                 w.u32(b.heard);
@@ -117,7 +119,7 @@ impl Encode for PrimaryPayload {
                     write_epochs(&past.open, w);
                 }
             }
-            Said::Answer(a) => {
+            Content::Reply(a) => {
                 w.u32(a.round);
                 w.u8(stage_code(a.stage));
                 w.u8(policy_code(a.rules.policy));
@@ -130,7 +132,7 @@ impl Encode for PrimaryPayload {
                     write_members(&resigned, w);
                 }
             }
-            Said::Resign => {}
+            Content::Resign => {}
         }
     }
 }
@@ -142,8 +144,8 @@ impl Decode for PrimaryPayload {
         }
         let kind = r.u8("kind")?;
         let view = read_view(r)?;
-        let said = match kind {
-            1 => Said::Beat(Beat {
+        let content = match kind {
+            1 => Content::Heartbeat(Heartbeat {
                 round: r.u32("round")?,
                 stage: read_stage(r)?,
                 heard: r.u32("heard")?,
@@ -154,7 +156,7 @@ impl Decode for PrimaryPayload {
                     false => None,
                 },
             }),
-            2 => Said::Answer(Answer {
+            2 => Content::Reply(Reply {
                 round: r.u32("round")?,
                 stage: read_stage(r)?,
                 rules: Rules { policy: read_policy(r)?, quorum: r.u32("quorum")? },
@@ -167,10 +169,10 @@ impl Decode for PrimaryPayload {
                     false => None,
                 },
             }),
-            3 => Said::Resign,
+            3 => Content::Resign,
             _ => return Err(r.error("kind", DecodeErrorKind::BadValue)),
         };
-        Ok(Self { view, said })
+        Ok(Self { view, content })
     }
 }
 
@@ -223,7 +225,8 @@ fn read_view(r: &mut Reader) -> Decoded<ViewId> {
     Ok(ViewId { creator: Uuid::decode(r)?, id: r.u64("view number")? })
 }
 
-/// A list that is longer than its count can say is cut; a view has at most 65,535 members.
+/// Writes the length of `list` and returns the elements to encode, truncated to the maximum count.
+/// A view has at most 65,535 members.
 fn counted<'a, T>(list: &'a [T], w: &mut impl Writer) -> &'a [T] {
     let list = &list[..list.len().min(usize::from(u16::MAX))];
     w.u16(list.len() as u16);
@@ -236,7 +239,7 @@ fn write_members(members: &[Uuid], w: &mut impl Writer) {
 
 fn read_members(r: &mut Reader) -> Decoded<Vec<Uuid>> {
     let n = r.u16("members")?;
-    let n = r.count(n.into(), MEMBER, "members")?;
+    let n = r.count(n.into(), MEMBER_LEN, "members")?;
     (0..n).map(|_| Uuid::decode(r)).collect()
 }
 
@@ -250,7 +253,7 @@ fn write_epochs(epochs: &[Epoch], w: &mut impl Writer) {
 
 fn read_epochs(r: &mut Reader) -> Decoded<Vec<Epoch>> {
     let n = r.u16("views")?;
-    let n = r.count(n.into(), EPOCH, "views")?;
+    let n = r.count(n.into(), MIN_EPOCH_LEN, "views")?;
     let one = |r: &mut Reader| {
         Ok(Epoch {
             id: read_view(r)?,
@@ -261,7 +264,7 @@ fn read_epochs(r: &mut Reader) -> Decoded<Vec<Epoch>> {
     (0..n).map(|_| one(r)).collect()
 }
 
-/// None or one.
+/// Decodes an epoch list with at most one element.
 fn read_formed(r: &mut Reader) -> Decoded<Option<Epoch>> {
     let mut list = read_epochs(r)?;
     match list.len() {
@@ -286,7 +289,7 @@ mod tests {
     fn all() -> Vec<PrimaryPayload> {
         let view = ViewId { id: 7, creator: id(1) };
         let past = Past { formed: Some(epoch(5)), open: [epoch(6)].into() };
-        let beat = Beat {
+        let heartbeat = Heartbeat {
             round: 9,
             stage: Stage::Agreed,
             heard: 8,
@@ -300,20 +303,20 @@ mod tests {
             resigned: [id(2)].into(),
         };
         let rules = Rules { policy: PrimaryPolicy::KeepOldest, quorum: 2 };
-        let answer = Answer { round: 9, stage: Stage::Asked, rules, record: Some(record) };
+        let reply = Reply { round: 9, stage: Stage::Asked, rules, record: Some(record) };
         [
-            Said::Beat(Beat { past: None, stage: Stage::Formed, ..beat.clone() }),
-            Said::Beat(beat),
-            Said::Answer(Answer { record: None, stage: Stage::Refused, ..answer.clone() }),
-            Said::Answer(answer),
-            Said::Resign,
+            Content::Heartbeat(Heartbeat { past: None, stage: Stage::Formed, ..heartbeat.clone() }),
+            Content::Heartbeat(heartbeat),
+            Content::Reply(Reply { record: None, stage: Stage::Refused, ..reply.clone() }),
+            Content::Reply(reply),
+            Content::Resign,
         ]
-        .map(|said| PrimaryPayload { view, said })
+        .map(|content| PrimaryPayload { view, content })
         .into()
     }
 
     #[test]
-    fn what_is_written_is_read_and_every_cut_is_refused() {
+    fn payloads_round_trip_and_truncation_is_rejected() {
         for p in all() {
             let bytes = p.to_bytes();
             assert_eq!(PrimaryPayload::from_bytes(bytes.clone()), Ok(p));
@@ -323,18 +326,18 @@ mod tests {
         }
     }
 
-    /// The vectors of docs/reference/wire-extensions.md.
+    /// Checks the vectors in docs/reference/wire-extensions.md.
     #[test]
-    fn the_bytes_are_those_of_the_document() {
+    fn encoding_matches_documented_vectors() {
         let view = ViewId { id: 7, creator: Uuid::new(1, 2) };
-        let resign = PrimaryPayload { view, said: Said::Resign }.to_bytes();
-        // JGroups writes the least significant half of an identity first.
+        let resign = PrimaryPayload { view, content: Content::Resign }.to_bytes();
+        // JGroups writes the least significant half of a UUID first.
         let mut bytes = alloc::vec![2, 3];
         for n in [2u64, 1, 7] {
             bytes.extend(n.to_be_bytes());
         }
         assert_eq!(resign[..], bytes[..]);
-        let beat = Beat {
+        let heartbeat = Heartbeat {
             round: 9,
             stage: Stage::Formed,
             heard: 8,
@@ -342,19 +345,19 @@ mod tests {
             lease: Duration::from_millis(3_000),
             past: None,
         };
-        let beat = PrimaryPayload { view, said: Said::Beat(beat) }.to_bytes();
+        let heartbeat = PrimaryPayload { view, content: Content::Heartbeat(heartbeat) }.to_bytes();
         bytes[1] = 1;
         bytes.extend([0, 0, 0, 9, 4, 0, 0, 0, 8, 0, 0, 0, 7, 0, 0, 0x0b, 0xb8, 0]);
-        assert_eq!(beat[..], bytes[..]);
+        assert_eq!(heartbeat[..], bytes[..]);
     }
 
     #[test]
-    fn a_count_without_members_is_refused() {
+    fn member_count_beyond_payload_is_rejected() {
         let view = ViewId { id: 7, creator: id(1) };
         let rules = Rules { policy: PrimaryPolicy::KeepMajority, quorum: 1 };
         let record = Some(Record::default());
-        let answer = Answer { round: 1, stage: Stage::Asked, rules, record };
-        let mut bytes = PrimaryPayload { view, said: Said::Answer(answer) }.to_bytes().to_vec();
+        let reply = Reply { round: 1, stage: Stage::Asked, rules, record };
+        let mut bytes = PrimaryPayload { view, content: Content::Reply(reply) }.to_bytes().to_vec();
         let end = bytes.len();
         bytes[end - 2..].copy_from_slice(&[255, 255]);
         assert!(PrimaryPayload::from_bytes(bytes.into()).is_err());

@@ -1,4 +1,4 @@
-//! What a member knows of primary views, and what the members of a view know together.
+//! The history of primary views, as recorded by one member and as combined for a whole view.
 
 use super::rules::Rules;
 use crate::{Uuid, ViewId};
@@ -7,48 +7,49 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-/// A view that is, or may have become, a primary one.
+/// A view that is primary or may have become primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Epoch {
     pub(super) id: ViewId,
-    /// How long its members trust it without contact.
+    /// How long its members consider it primary without contact.
     pub(super) lease: Duration,
-    /// Its members that take part, oldest first.
+    /// Its voting members, oldest first.
     pub(super) voters: Vec<Uuid>,
 }
 
-/// What one member knows.
+/// The voting history of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
-    /// The newest view that it knows to have been primary.
+    /// The latest view that the member knows to have been primary.
     pub(super) formed: Option<Epoch>,
-    /// Later ones that it agreed to, and of which it does not know whether all did.
+    /// Later views that the member agreed to without learning whether all others did.
     pub(super) attempts: Vec<Epoch>,
-    /// Members of these that have left the group.
+    /// Members of these views that have left the group.
     pub(super) resigned: BTreeSet<Uuid>,
 }
 
 impl Record {
-    /// The member agrees that `next` become primary, and takes over what its leader found out.
+    /// Records the agreement to make `next` primary, and adopts the history that the leader has
+    /// combined.
     pub(super) fn attempt(&mut self, next: Epoch, past: &Past) {
         self.formed = past.formed.clone();
         self.attempts = past.open.clone();
         self.attempts.push(next);
-        self.forget_the_resigned();
+        self.prune_resigned();
     }
 
-    /// `epoch` has become primary: nothing before it matters any more.
+    /// Records that `epoch` has become primary, which supersedes all earlier history.
     pub(super) fn form(&mut self, epoch: Epoch) {
         self.formed = Some(epoch);
         self.attempts.clear();
-        self.forget_the_resigned();
+        self.prune_resigned();
     }
 
-    fn forget_the_resigned(&mut self) {
+    fn prune_resigned(&mut self) {
         self.keep_resigned_of(None);
     }
 
-    /// Of those that have left, only members of these views matter, and of `current`.
+    /// Drops the resignations of members that are neither in a recorded view nor in `current`.
     pub(super) fn keep_resigned_of(&mut self, current: Option<&Epoch>) {
         let epochs = self.formed.iter().chain(&self.attempts).chain(current);
         let named: BTreeSet<Uuid> = epochs.flat_map(|e| e.voters.iter().copied()).collect();
@@ -56,18 +57,18 @@ impl Record {
     }
 }
 
-/// What matters of the past of all members of a view.
+/// The combined voting history of all members of a view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Past {
-    /// The newest view that one of them knows to have been primary.
+    /// The latest view that any of the members knows to have been primary.
     pub(super) formed: Option<Epoch>,
-    /// Later ones that may have become primary without any of them knowing.
+    /// Later views that may have become primary without any of the members knowing.
     pub(super) open: Vec<Epoch>,
 }
 
 impl Past {
-    /// From what each of them knows, who are all in one view now and so agree to no earlier one any
-    /// more.
+    /// Combines the records of members that are now in one view, and so can no longer agree to an
+    /// earlier one.
     pub(super) fn of(records: &BTreeMap<Uuid, Record>) -> Self {
         // Of two copies of an epoch, the shorter one reflects more resignations.
         let formed = records.values().filter_map(|r| r.formed.as_ref());
@@ -77,7 +78,8 @@ impl Past {
         for e in records.values().flat_map(|r| &r.attempts).filter(|e| newer(e)) {
             open.insert(e.id, e);
         }
-        // A view becomes primary when all its members have agreed. Who has not will not any more.
+        // A view becomes primary only if all its members agree. A member that has not agreed yet
+        // never will.
         let all_agreed = |e: &Epoch| {
             let mut asked = e.voters.iter().filter_map(|m| records.get(m));
             asked.all(|r| r.attempts.iter().any(|a| a.id == e.id))
@@ -90,7 +92,7 @@ impl Past {
     /// the leader passes it on to members that missed it.
     pub(super) fn without(mut self, resigned: &BTreeSet<Uuid>) -> Self {
         for epoch in self.formed.iter_mut().chain(&mut self.open) {
-            let voters = staying(&epoch.voters, resigned);
+            let voters = remaining(&epoch.voters, resigned);
             if !voters.is_empty() {
                 epoch.voters = voters;
             }
@@ -102,7 +104,7 @@ impl Past {
         self.formed.iter().chain(&self.open)
     }
 
-    /// Whether a view with these members may be the next primary one.
+    /// Returns whether a view with these voters may be the next primary view.
     pub(super) fn admits(
         &self,
         voters: &BTreeSet<Uuid>,
@@ -110,23 +112,23 @@ impl Past {
         rules: Rules,
     ) -> bool {
         let founds = self.formed.is_some() || rules.may_found(voters.len());
-        let follows = |e: &Epoch| rules.may_follow(&staying(&e.voters, resigned), voters);
+        let follows = |e: &Epoch| rules.may_follow(&remaining(&e.voters, resigned), voters);
         founds && self.epochs().all(follows)
     }
 
-    /// For how long members that are not among `voters` may go on trusting an earlier view.
+    /// Returns how long members outside `voters` may still hold a lease on an earlier view.
     pub(super) fn trusted_elsewhere(
         &self,
         voters: &BTreeSet<Uuid>,
         resigned: &BTreeSet<Uuid>,
     ) -> Duration {
         let elsewhere =
-            |e: &&Epoch| staying(&e.voters, resigned).iter().any(|m| !voters.contains(m));
+            |e: &&Epoch| remaining(&e.voters, resigned).iter().any(|m| !voters.contains(m));
         self.epochs().filter(elsewhere).map(|e| e.lease).max().unwrap_or_default()
     }
 }
 
-/// Those of `members` that have not left.
-pub(super) fn staying(members: &[Uuid], resigned: &BTreeSet<Uuid>) -> Vec<Uuid> {
+/// Returns the `members` that have not resigned.
+pub(super) fn remaining(members: &[Uuid], resigned: &BTreeSet<Uuid>) -> Vec<Uuid> {
     members.iter().copied().filter(|m| !resigned.contains(m)).collect()
 }

@@ -1,23 +1,23 @@
-//! The rules by which a part of a group may call itself the primary one.
+//! The policies that decide whether a partition may be primary.
 //!
-//! Whatever the rule, two sets that it allows as successors of the same view have a member in common;
-//! all that is promised follows from that.
+//! Under every policy, any two valid successors of the same view have a member in common. All
+//! guarantees of PRIMARY follow from that.
 
 use crate::Uuid;
 use crate::types::attributes::AttrValue;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 
-/// Which part of a split group goes on as the primary one.
+/// The policy that selects the primary partition of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PrimaryPolicy {
-    /// The part with more than half of the members of the last primary view.
+    /// The partition with more than half of the members of the last primary view.
     #[default]
     KeepMajority,
-    /// Any part with at least `quorum` members.
+    /// Any partition with at least `quorum` members.
     StaticQuorum,
-    /// The part with the oldest member of the last primary view. If that one is alone, the part with
-    /// all others of a view of three or more.
+    /// The partition with the oldest member of the last primary view. If that view had three or
+    /// more members and the oldest is alone, the partition with all the others.
     KeepOldest,
 }
 
@@ -41,7 +41,7 @@ impl AttrValue for PrimaryPolicy {
     }
 }
 
-/// A policy and its number. All members must have the same.
+/// A policy and its quorum. Must be the same on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) policy: PrimaryPolicy,
@@ -49,21 +49,22 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// Whether so many members may be the first primary view.
+    /// Returns whether a view with this number of members may be the first primary view.
     pub(super) fn may_found(self, members: usize) -> bool {
         members >= self.quorum as usize
     }
 
-    /// Whether `part` may follow a primary view of which `base` is what has not left since, oldest
-    /// first. The same question decides who must be in contact for a member to trust its view.
-    pub(super) fn may_follow(self, base: &[Uuid], part: &BTreeSet<Uuid>) -> bool {
-        let stay = base.iter().filter(|m| part.contains(m)).count();
+    /// Returns whether `partition` may succeed a primary view. `base` lists the members of that
+    /// view that have not left, oldest first. The same test decides whether enough members are in
+    /// contact to renew a lease.
+    pub(super) fn may_follow(self, base: &[Uuid], partition: &BTreeSet<Uuid>) -> bool {
+        let survivors = base.iter().filter(|m| partition.contains(m)).count();
         match self.policy {
-            PrimaryPolicy::KeepMajority => stay * 2 > base.len(),
-            PrimaryPolicy::StaticQuorum => part.len() >= self.quorum as usize,
+            PrimaryPolicy::KeepMajority => survivors * 2 > base.len(),
+            PrimaryPolicy::StaticQuorum => partition.len() >= self.quorum as usize,
             PrimaryPolicy::KeepOldest => match base.first() {
-                Some(oldest) if part.contains(oldest) => stay >= 2 || base.len() <= 2,
-                Some(_) => base.len() >= 3 && stay == base.len() - 1,
+                Some(oldest) if partition.contains(oldest) => survivors >= 2 || base.len() <= 2,
+                Some(_) => base.len() >= 3 && survivors == base.len() - 1,
                 None => false,
             },
         }
@@ -82,9 +83,10 @@ mod tests {
             .collect()
     }
 
-    /// What everything rests on, also when each side knows of other members that they have left.
+    /// The basis of all guarantees. It must also hold if the two sides know of different
+    /// resignations.
     #[test]
-    fn two_parts_that_may_follow_the_same_view_have_a_member_in_common() {
+    fn valid_successors_always_intersect() {
         let policies =
             [PrimaryPolicy::KeepMajority, PrimaryPolicy::StaticQuorum, PrimaryPolicy::KeepOldest];
         let mut pairs = 0;
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_alone_gives_way_unless_there_is_only_one_other() {
+    fn isolated_oldest_yields_unless_view_has_two_members() {
         let rules = Rules { policy: PrimaryPolicy::KeepOldest, quorum: 1 };
         let base = [id(1), id(2), id(3)];
         assert!(!rules.may_follow(&base, &[id(1)].into()));

@@ -1,9 +1,10 @@
-//! Messages that wait for room in a send window, in order of submission, one line per destination.
+//! Messages that wait for capacity in a send window, in one FIFO queue per destination.
 //!
-//! They have no numbers yet, so they can be taken back: by the caller, by its deadline, because the
-//! destination left, or because the channel closes. A wait ends by an acknowledgement or by one of
-//! these; the application hears after one second who it is waiting for. Unlike flow control this
-//! makes no difference between regular and out-of-band messages, because both need a number.
+//! Queued messages have no sequence number yet, so they can still be withdrawn: by the caller, by
+//! their deadline, because the destination left, or because the channel closes. Otherwise they wait
+//! until an acknowledgement frees capacity. After one second the application is notified of the
+//! members that block them. Unlike flow control, the backlog treats regular and out-of-band
+//! messages alike, because both need a sequence number.
 
 use crate::protocols::flow::{RefusedWhole, fragment_of};
 use crate::stack::query::{Outstanding, SendCapacity};
@@ -16,22 +17,22 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The application is to be told who it waits for.
+/// Timer for notifying the application of blocked messages.
 pub(super) const REPORT: TimerKey = TimerKey(4);
 
-/// How long a message waits before the application hears who limits it (DECISIONS 16).
+/// How long a message waits before the application is notified of the members that block it.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
-/// Payload bytes that may wait here; what follows waits in the entry layer.
-const MOST_BYTES: u64 = 2_000_000;
-/// The same, as a number of messages.
-const MOST_MESSAGES: u64 = 2_000;
+/// Maximum queued payload, in bytes. Further messages wait in the admission layer.
+const MAX_BYTES: u64 = 2_000_000;
+/// Maximum number of queued messages.
+const MAX_MESSAGES: u64 = 2_000;
 
-/// All lines of one layer.
+/// The send queues of one layer.
 #[derive(Debug)]
 pub(super) struct Backlog {
     pool: Pool,
-    /// Lines in which something waits; `None` is that of multicasts.
-    lines: BTreeMap<Option<Uuid>, Line>,
+    /// The non-empty queues by destination. `None` is the multicast queue.
+    queues: BTreeMap<Option<Uuid>, Queue>,
     bytes: u64,
     messages: u64,
     refused: RefusedWhole,
@@ -40,38 +41,39 @@ pub(super) struct Backlog {
 }
 
 #[derive(Debug)]
-struct Line {
-    list: VecDeque<Waiting>,
+struct Queue {
+    list: VecDeque<QueuedMessage>,
     since: Time,
-    /// The application was told once in this blocking of a message that nobody waits for.
+    /// Whether a blocked message without an operation has been reported since this queue was
+    /// created.
     reported_unowned: bool,
 }
 
-impl Line {
+impl Queue {
     fn new(since: Time) -> Self {
         Self { list: VecDeque::new(), since, reported_unowned: false }
     }
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedMessage {
     msg: Message,
     since: Time,
     reported: bool,
 }
 
-impl Waiting {
+impl QueuedMessage {
     fn op(&self) -> Option<OpId> {
         self.msg.token.as_ref().and_then(|t| t.op())
     }
 }
 
 impl Backlog {
-    /// Nothing waits. `pool` names what the lines hold in traces.
+    /// Creates an empty backlog. `pool` identifies it in traces.
     pub(super) fn new(pool: Pool) -> Self {
         Self {
             pool,
-            lines: BTreeMap::new(),
+            queues: BTreeMap::new(),
             bytes: 0,
             messages: 0,
             refused: RefusedWhole::default(),
@@ -80,47 +82,49 @@ impl Backlog {
         }
     }
 
-    /// Whether nothing waits for this destination.
+    /// Returns whether no message is queued for `dest`.
     pub(super) fn is_empty(&self, dest: Option<Uuid>) -> bool {
-        !self.lines.contains_key(&dest)
+        !self.queues.contains_key(&dest)
     }
 
-    /// What waits, if anything. `by`: who holds a line up.
+    /// Summarizes the queued messages, if there are any. `by` returns the members that block a
+    /// queue.
     pub(super) fn unsent(&self, by: impl FnOnce(Option<Uuid>) -> Vec<Uuid>) -> Option<Outstanding> {
-        let dest = self.lines.keys().next()?;
+        let dest = self.queues.keys().next()?;
         Some(Outstanding { count: self.messages, by: by(*dest) })
     }
 
-    /// The messages that wait for `dest`, in order.
+    /// Returns the messages queued for `dest`, in order.
     pub(super) fn queued(&self, dest: Option<Uuid>) -> impl Iterator<Item = &Message> {
-        self.lines.get(&dest).into_iter().flat_map(|line| &line.list).map(|w| &w.msg)
+        self.queues.get(&dest).into_iter().flat_map(|queue| &queue.list).map(|w| &w.msg)
     }
 
-    /// The same messages, to change their headers.
+    /// Returns the messages queued for `dest` mutably, so that their headers can be changed.
     pub(super) fn queued_mut(&mut self, dest: Option<Uuid>) -> impl Iterator<Item = &mut Message> {
-        self.lines.get_mut(&dest).into_iter().flat_map(|line| &mut line.list).map(|w| &mut w.msg)
+        self.queues.get_mut(&dest).into_iter().flat_map(|queue| &mut queue.list).map(|w| &mut w.msg)
     }
 
-    /// Whether no more is to be let down.
+    /// Returns whether the backlog has reached its byte or message limit.
     fn is_full(&self) -> bool {
-        self.bytes >= MOST_BYTES || self.messages >= MOST_MESSAGES
+        self.bytes >= MAX_BYTES || self.messages >= MAX_MESSAGES
     }
 
-    /// A message wants to leave. Passes if there is `room` and nothing waits in front of it, else it
-    /// waits here, or is refused if it must not wait. A message is refused or sent whole: only its
-    /// first fragment can be refused.
+    /// Passes `msg` if it `fits` into the window and nothing is queued for `dest`. Otherwise queues
+    /// it, or refuses it if it must not block.
+    ///
+    /// A message is refused or sent as a whole: only its first fragment can be refused.
     pub(super) fn offer(
         &mut self,
         dest: Option<Uuid>,
         msg: &mut Message,
-        room: bool,
+        fits: bool,
         by: impl Fn() -> Vec<Uuid>,
         cx: &mut Cx<'_>,
     ) -> Flow {
-        if self.refused.takes_too(msg, cx) {
+        if self.refused.discard_if_refused(msg, cx) {
             return Flow::Stop;
         }
-        if room && self.is_empty(dest) {
+        if fits && self.is_empty(dest) {
             return Flow::Pass;
         }
         let begins_message = fragment_of(msg).is_none_or(|(_, n)| n == 0);
@@ -136,8 +140,8 @@ impl Backlog {
         let msg = core::mem::take(msg);
         self.bytes += msg.length() as u64;
         self.messages += 1;
-        let line = self.lines.entry(dest).or_insert_with(|| Line::new(cx.now));
-        line.list.push_back(Waiting { msg, since: cx.now, reported: false });
+        let queue = self.queues.entry(dest).or_insert_with(|| Queue::new(cx.now));
+        queue.list.push_back(QueuedMessage { msg, since: cx.now, reported: false });
         self.rearm(cx);
         Flow::Stop
     }
@@ -147,33 +151,33 @@ impl Backlog {
         for msg in messages.into_iter().rev() {
             self.bytes += msg.length() as u64;
             self.messages += 1;
-            let line = self.lines.entry(dest).or_insert_with(|| Line::new(cx.now));
-            line.list.push_front(Waiting { msg, since: cx.now, reported: false });
+            let queue = self.queues.entry(dest).or_insert_with(|| Queue::new(cx.now));
+            queue.list.push_front(QueuedMessage { msg, since: cx.now, reported: false });
         }
         self.rearm(cx);
     }
 
-    /// The first message for `dest`, if there is room for it.
+    /// Dequeues the first message for `dest` if it `fits` into the window.
     pub(super) fn release(
         &mut self,
         dest: Option<Uuid>,
-        has_room: impl FnOnce(&Message) -> bool,
+        fits: impl FnOnce(&Message) -> bool,
         cx: &mut Cx<'_>,
     ) -> Option<Message> {
-        let line = self.lines.get_mut(&dest)?;
-        if !has_room(&line.list.front()?.msg) {
+        let queue = self.queues.get_mut(&dest)?;
+        if !fits(&queue.list.front()?.msg) {
             return None;
         }
         let was_full = self.is_full();
-        let w = self.lines.get_mut(&dest)?.list.pop_front()?;
+        let w = self.queues.get_mut(&dest)?.list.pop_front()?;
         self.forget(&w);
         self.end_if_empty(dest, cx);
-        self.say_if_room(was_full, cx);
+        self.signal_if_writable(was_full, cx);
         Some(w.msg)
     }
 
-    /// Withdraws the messages of the call `op` from every queue, each with all its fragments. A send
-    /// to a subset of the view has one copy per destination.
+    /// Withdraws the messages of operation `op` from every queue, each with all its fragments. A
+    /// send to a subset of the view has one copy per destination.
     pub(super) fn withdraw(
         &mut self,
         op: OpId,
@@ -182,25 +186,25 @@ impl Backlog {
         cx: &mut Cx<'_>,
     ) {
         let was_full = self.is_full();
-        for dest in self.lines.keys().copied().collect::<Vec<_>>() {
-            let Some(line) = self.lines.get_mut(&dest) else { continue };
-            let Some(first) = line.list.iter().position(|w| w.op() == Some(op)) else { continue };
-            let group = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
-            let whole = group(&line.list[first]);
-            let rest = line.list.iter().skip(first + 1);
+        for dest in self.queues.keys().copied().collect::<Vec<_>>() {
+            let Some(queue) = self.queues.get_mut(&dest) else { continue };
+            let Some(first) = queue.list.iter().position(|w| w.op() == Some(op)) else { continue };
+            let group = |w: &QueuedMessage| fragment_of(&w.msg).map(|(id, _)| id);
+            let whole = group(&queue.list[first]);
+            let rest = queue.list.iter().skip(first + 1);
             let siblings = rest.take_while(|w| whole.is_some() && group(w) == whole).count();
-            let taken: Vec<Waiting> = line.list.drain(first..=first + siblings).collect();
+            let taken: Vec<QueuedMessage> = queue.list.drain(first..=first + siblings).collect();
             for mut w in taken {
                 self.forget(&w);
-                let why = cause.refusal(|| by(dest));
-                cx.discard(&mut w.msg, why);
+                let reason = cause.refusal(|| by(dest));
+                cx.discard(&mut w.msg, reason);
             }
             self.end_if_empty(dest, cx);
         }
-        self.say_if_room(was_full, cx);
+        self.signal_if_writable(was_full, cx);
     }
 
-    /// Refuses what waits for destinations that `which` gives a reason for.
+    /// Refuses all queued messages to the destinations for which `which` returns a reason.
     pub(super) fn refuse(
         &mut self,
         which: impl Fn(Option<Uuid>) -> Option<SendRefusal>,
@@ -208,40 +212,41 @@ impl Backlog {
     ) {
         let was_full = self.is_full();
         let gone: Vec<Option<Uuid>> =
-            self.lines.keys().copied().filter(|d| which(*d).is_some()).collect();
+            self.queues.keys().copied().filter(|d| which(*d).is_some()).collect();
         for dest in gone {
-            let (Some(why), Some(line)) = (which(dest), self.lines.get_mut(&dest)) else {
+            let (Some(reason), Some(queue)) = (which(dest), self.queues.get_mut(&dest)) else {
                 continue;
             };
-            for mut w in core::mem::take(&mut line.list) {
+            for mut w in core::mem::take(&mut queue.list) {
                 self.forget(&w);
-                cx.discard(&mut w.msg, why.clone());
+                cx.discard(&mut w.msg, reason.clone());
             }
             self.end_if_empty(dest, cx);
         }
-        self.say_if_room(was_full, cx);
+        self.signal_if_writable(was_full, cx);
     }
 
-    /// Tells the application who holds up the messages that have waited long enough, once each.
+    /// Emits [`AppEvent::Blocked`] once for each queue head that has waited for [`REPORT_AFTER`].
     pub(super) fn report(&mut self, by: impl Fn(Option<Uuid>) -> Vec<Uuid>, cx: &mut Cx<'_>) {
-        for (dest, line) in &mut self.lines {
-            let unowned_told = line.reported_unowned;
-            let Some(w) = line.list.front_mut() else { continue };
+        for (dest, queue) in &mut self.queues {
+            let unowned_reported = queue.reported_unowned;
+            let Some(w) = queue.list.front_mut() else { continue };
             if w.reported || w.since + REPORT_AFTER > cx.now {
                 continue;
             }
             w.reported = true;
             let (op, since) = (w.op(), w.since);
-            line.reported_unowned |= op.is_none();
-            if op.is_some() || !unowned_told {
+            queue.reported_unowned |= op.is_none();
+            if op.is_some() || !unowned_reported {
                 cx.notify_app(AppEvent::Blocked { op, by: by(*dest), since });
             }
         }
         self.rearm(cx);
     }
 
-    /// Whether more may enter, when the window has room for so many `messages` and `bytes`.
-    pub(super) fn room(
+    /// Returns the send capacity towards `dest`, given the free `messages` and `bytes` of its
+    /// window.
+    pub(super) fn send_capacity(
         &self,
         dest: Option<Uuid>,
         (messages, bytes): (u64, u64),
@@ -251,38 +256,38 @@ impl Backlog {
         let waits = !self.is_empty(dest);
         let immediate = !waits && messages > 0 && length <= bytes;
         SendCapacity {
-            line_open: !waits || !self.is_full(),
+            queue_open: !waits || !self.is_full(),
             immediate,
             credit: if waits || messages == 0 { 0 } else { bytes },
-            free_bytes: MOST_BYTES.saturating_sub(self.bytes).saturating_add(bytes),
-            free_messages: MOST_MESSAGES.saturating_sub(self.messages).saturating_add(messages),
+            free_bytes: MAX_BYTES.saturating_sub(self.bytes).saturating_add(bytes),
+            free_messages: MAX_MESSAGES.saturating_sub(self.messages).saturating_add(messages),
             limited_by: if immediate { Vec::new() } else { by() },
         }
     }
 
-    fn forget(&mut self, w: &Waiting) {
+    fn forget(&mut self, w: &QueuedMessage) {
         self.bytes -= w.msg.length() as u64;
         self.messages -= 1;
     }
 
     fn end_if_empty(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
-        if let Some(line) = self.lines.get(&dest).filter(|l| l.list.is_empty()) {
-            self.blocked_time += cx.now.since(line.since);
-            self.lines.remove(&dest);
+        if let Some(queue) = self.queues.get(&dest).filter(|l| l.list.is_empty()) {
+            self.blocked_time += cx.now.since(queue.since);
+            self.queues.remove(&dest);
             let pool = self.pool;
             cx.trace(|| Trace::Unblocked { pool });
         }
         self.rearm(cx);
     }
 
-    fn say_if_room(&self, was_full: bool, cx: &mut Cx<'_>) {
+    fn signal_if_writable(&self, was_full: bool, cx: &mut Cx<'_>) {
         if was_full && !self.is_full() {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 
     fn rearm(&self, cx: &mut Cx<'_>) {
-        let heads = self.lines.values().filter_map(|l| l.list.front());
+        let heads = self.queues.values().filter_map(|l| l.list.front());
         match heads.filter(|w| !w.reported).map(|w| w.since + REPORT_AFTER).min() {
             Some(at) if cx.armed(REPORT) != Some(at) => cx.arm(REPORT, at),
             Some(_) => {}

@@ -1,83 +1,88 @@
-//! The missing numbers of a window, as ascending ranges with the time each was noticed. A message
-//! that arrives ahead opens at most one range, so the list costs no more than what was received.
+//! The missing sequence numbers of a window, as ascending ranges with their detection times.
 //!
-//! A range is asked for early, after a short delay; again when the answer takes twice as long as answers
-//! do, with a pause that doubles; and once per round when it was already missing a round ago.
-//! Ranges that close unasked are reordering, not loss: the early delay
-//! grows to three times the longest of those seen lately (JGroups, which has no early request, waits for
-//! one or two whole rounds: JGRP-1539).
+//! An out-of-order message opens at most one range, so the list is never longer than the number of
+//! messages received.
+//!
+//! A range is first requested early, after a short delay. The request is repeated with exponential
+//! backoff, starting at twice the average response time. Each periodic round also requests the
+//! ranges that have been missing for a full interval.
+//!
+//! A gap that closes without a request indicates reordering rather than loss, so the early delay
+//! grows to three times the longest such gap seen recently. JGroups has no early request and waits
+//! one or two full rounds (JGRP-1539).
 
 use crate::wire::SeqnoList;
 use crate::{Duration, Time};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// A range of missing numbers, both ends included.
+/// An inclusive range of missing sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
     pub(crate) from: i64,
     pub(crate) to: i64,
     since: Time,
-    asked: Option<Asked>,
+    requested: Option<Requested>,
 }
 
-/// When a range was last asked for, and how often.
+/// The time of the last request for a range, and the number of requests so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Asked {
+struct Requested {
     last: Time,
     times: u32,
 }
 
-/// How one request message may look.
+/// Size limits for retransmission requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLimits {
-    /// Numbers that one list may span.
+    /// Maximum span of one list, in sequence numbers.
     pub(crate) bits: u32,
-    /// Lists per call.
+    /// Maximum number of lists built at once.
     pub(crate) lists: usize,
 }
 
-/// All missing numbers of one window.
+/// The missing sequence numbers of one window.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     list: VecDeque<Gap>,
     reordering: Duration,
-    /// Gaps in a row that closed only when asked for. Each round begins anew, for a request may be too early.
+    /// Number of consecutive gaps that closed only after a request. Reset in each round, because a
+    /// request may have been premature.
     losses: u32,
-    /// Somebody waits for what is missing.
-    hurried: bool,
-    /// How long answers take, on average; `None` before the first.
-    answers_take: Option<Duration>,
-    /// When the lowest missing number last came: the rest of that answer may be on its way.
+    /// Whether a synchronous send is waiting behind a gap.
+    urgent: bool,
+    /// The moving average of the response time, or `None` before the first response.
+    response_time: Option<Duration>,
+    /// When the lowest missing message last arrived. The rest of that response may be in flight.
     moved: Time,
 }
 
-/// After so many gaps of which none closed by itself, they are asked for so many times sooner.
+/// After this many consecutive losses, the early delay is divided by [`LOSSY_DIVISOR`].
 const LOSSY: u32 = 4;
-const SOONER: u32 = 5;
+const LOSSY_DIVISOR: u32 = 5;
 
-/// After so many requests a range is left to the rounds.
-const MOST_EARLY: u32 = 6;
+/// After this many requests, a range is requested only in the periodic rounds.
+const MAX_EARLY_REQUESTS: u32 = 6;
 
-/// How long a gap must last before it is asked for where somebody waits: messages that overtake each
-/// other in a local network are closer together than that.
-const HURRY: Duration = Duration::from_millis(1);
+/// The early delay while a synchronous send is waiting. Reordering on a local network is shorter
+/// than this.
+const URGENT_DELAY: Duration = Duration::from_millis(1);
 
 impl Gaps {
-    /// Notices that `from..=to` is missing. Above all that was noticed before.
+    /// Records that `from..=to` is missing. The range must be above all existing gaps.
     pub(super) fn open(&mut self, from: i64, to: i64, now: Time) {
         debug_assert!(self.list.back().is_none_or(|g| from.wrapping_sub(g.to) > 0));
-        self.list.push_back(Gap { from, to, since: now, asked: None });
+        self.list.push_back(Gap { from, to, since: now, requested: None });
     }
 
-    /// `seqno` arrived. True if it was missing and had been asked for.
+    /// Records the arrival of `seqno`. Returns whether it was missing and had been requested.
     pub(super) fn fill(&mut self, seqno: i64, now: Time) -> bool {
         let at = self.list.partition_point(|g| g.to.wrapping_sub(seqno) < 0);
         let Some(gap) = self.list.get_mut(at) else { return false };
         if seqno.wrapping_sub(gap.from) < 0 {
             return false;
         }
-        let Gap { from, to, since, asked } = *gap;
+        let Gap { from, to, since, requested } = *gap;
         match (from == seqno, to == seqno) {
             (true, true) => {
                 self.list.remove(at);
@@ -86,73 +91,78 @@ impl Gaps {
             (false, true) => gap.to = seqno.wrapping_sub(1),
             (false, false) => {
                 gap.to = seqno.wrapping_sub(1);
-                let rest = Gap { from: seqno.wrapping_add(1), to, since, asked };
+                let rest = Gap { from: seqno.wrapping_add(1), to, since, requested };
                 self.list.insert(at + 1, rest);
             }
         }
-        self.losses = asked.map_or(0, |_| self.losses.saturating_add(u32::from(from == to)));
-        match asked {
+        self.losses = requested.map_or(0, |_| self.losses.saturating_add(u32::from(from == to)));
+        match requested {
             None => self.reordering = self.reordering.max(now.since(since) * 3),
-            Some(asked) => {
-                // It may answer an earlier request; then the pause was too short, and still grows by this.
-                let took = now.since(asked.last);
-                self.answers_take = Some(self.answers_take.map_or(took, |t| (t * 7 + took) / 8));
-                // What others ask for is multicast again, and looks like reordering here. Without this, each
-                // member of a lossy group would learn to wait three times as long as the others.
+            Some(requested) => {
+                // This may be the response to an earlier request. The backoff was then too short,
+                // and this sample still increases it.
+                let took = now.since(requested.last);
+                self.response_time = Some(self.response_time.map_or(took, |t| (t * 7 + took) / 8));
+                // Retransmissions that other members requested are multicast and look like
+                // reordering here. Without this decay, each member of a lossy group would learn to
+                // wait three times as long as the others.
                 self.reordering = self.reordering * 7 / 8;
                 if at == 0 && from == seqno {
                     self.moved = now;
                 }
             }
         }
-        self.hurried &= !self.list.is_empty();
-        asked.is_some()
+        self.urgent &= !self.list.is_empty();
+        requested.is_some()
     }
 
-    /// A message came that its sender waits for: what is missing in front of it is asked for sooner.
-    pub(super) fn hurry(&mut self) {
-        self.hurried = !self.list.is_empty();
+    /// Shortens the early delay of the current gaps, because a synchronous send is waiting behind
+    /// them.
+    pub(super) fn expedite(&mut self) {
+        self.urgent = !self.list.is_empty();
     }
 
-    /// The highest missing number.
+    /// Returns the highest missing sequence number.
     pub(super) fn highest(&self) -> Option<i64> {
         self.list.back().map(|g| g.to)
     }
 
-    /// Whether nothing is missing.
+    /// Returns whether no message is missing.
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// How many numbers are missing.
+    /// Returns the number of missing messages.
     pub(crate) fn count(&self) -> u64 {
         self.list.iter().map(|g| g.to.wrapping_sub(g.from) as u64 + 1).sum()
     }
 
-    /// How long a gap must last before it is asked for early.
-    fn patience(&self, delay: Duration) -> Duration {
-        let delay = if self.hurried { delay.min(HURRY) } else { delay };
+    /// Returns how long a gap must last before its first early request.
+    fn initial_delay(&self, delay: Duration) -> Duration {
+        let delay = if self.urgent { delay.min(URGENT_DELAY) } else { delay };
         delay.max(self.reordering)
     }
 
-    /// When a gap is to be asked for ahead of the rounds.
+    /// Returns a function that computes the time of a gap's next early request.
     fn schedule(&self, delay: Duration) -> impl Fn(&Gap) -> Option<Time> + use<> {
-        let delay = if self.losses >= LOSSY { delay / SOONER } else { delay };
-        let (patience, moved) = (self.patience(delay), self.moved);
-        let pause = self.answers_take.map(|t| (t * 2).max(delay).max(self.reordering));
-        move |gap| match gap.asked {
-            None => Some(gap.since + patience),
-            Some(Asked { times: MOST_EARLY.., .. }) => None,
-            Some(Asked { last, times }) => Some(last.max(moved) + pause? * (1 << (times - 1))),
+        let delay = if self.losses >= LOSSY { delay / LOSSY_DIVISOR } else { delay };
+        let (initial_delay, moved) = (self.initial_delay(delay), self.moved);
+        let backoff = self.response_time.map(|t| (t * 2).max(delay).max(self.reordering));
+        move |gap| match gap.requested {
+            None => Some(gap.since + initial_delay),
+            Some(Requested { times: MAX_EARLY_REQUESTS.., .. }) => None,
+            Some(Requested { last, times }) => {
+                Some(last.max(moved) + backoff? * (1 << (times - 1)))
+            }
         }
     }
 
-    /// When the next early request is due.
+    /// Returns when the next early request is due.
     pub(crate) fn next_early(&self, delay: Duration) -> Option<Time> {
         self.list.iter().filter_map(self.schedule(delay)).min()
     }
 
-    /// What is to be asked for early now.
+    /// Returns the lists for the early requests that are due, and marks those gaps as requested.
     pub(crate) fn early(
         &mut self,
         now: Time,
@@ -161,11 +171,12 @@ impl Gaps {
     ) -> Vec<SeqnoList> {
         let due = self.schedule(delay);
         let lists = self.collect(now, limits, |g| due(g).is_some_and(|at| at <= now));
-        self.hurried &= self.list.iter().any(|g| g.asked.is_none());
+        self.urgent &= self.list.iter().any(|g| g.requested.is_none());
         lists
     }
 
-    /// What was already missing a round ago.
+    /// Returns the lists for the gaps that are at least `interval` old, and marks those gaps as
+    /// requested.
     pub(crate) fn round(
         &mut self,
         now: Time,
@@ -184,15 +195,16 @@ impl Gaps {
         due: impl Fn(&Gap) -> bool,
     ) -> Vec<SeqnoList> {
         let gaps = self.list.iter_mut().filter(|g| due(g)).map(|g| {
-            let times = g.asked.map_or(1, |a| a.times.saturating_add(1));
-            g.asked = Some(Asked { last: now, times });
+            let times = g.requested.map_or(1, |a| a.times.saturating_add(1));
+            g.requested = Some(Requested { last: now, times });
             (g.from, g.to)
         });
         lists_of(gaps, limits)
     }
 }
 
-/// Lists of the numbers in these ascending ranges. Takes no more ranges than fit.
+/// Packs ascending ranges into sequence number lists. Stops consuming ranges when `limits` is
+/// reached.
 pub(super) fn lists_of(
     ranges: impl Iterator<Item = (i64, i64)>,
     limits: RequestLimits,
@@ -203,8 +215,8 @@ pub(super) fn lists_of(
     for (mut from, upto) in ranges {
         loop {
             let start = open.first().map_or(from, |r| r.0);
-            let room = bits - from.wrapping_sub(start);
-            if room <= 0 {
+            let remaining = bits - from.wrapping_sub(start);
+            if remaining <= 0 {
                 lists.push(list_of(&open));
                 open.clear();
                 if lists.len() >= limits.lists {
@@ -213,7 +225,7 @@ pub(super) fn lists_of(
                 continue;
             }
             let span = upto.wrapping_sub(from);
-            let to = from.wrapping_add(span.min(room - 1));
+            let to = from.wrapping_add(span.min(remaining - 1));
             open.push((from, to));
             if to == upto {
                 break;
@@ -257,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_asked_for_early_once_and_then_once_a_round() {
+    fn gap_is_requested_early_and_then_once_per_round() {
         let mut g = Gaps::default();
         g.open(2, 3, Time::ZERO);
         let at = |ms: u32| Time::ZERO + MS * ms;
@@ -270,12 +282,12 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_late_is_asked_for_again_ever_more_rarely() {
+    fn repeated_requests_back_off_exponentially() {
         let mut g = Gaps::default();
         let at = |ms: u32| Time::ZERO + MS * ms;
         g.open(2, 3, at(0));
         g.early(at(5), MS * 5, LIMITS);
-        assert_eq!(g.next_early(MS * 5), None, "nothing is known of this link");
+        assert_eq!(g.next_early(MS * 5), None, "no response time measured yet");
         g.fill(2, at(15));
         for due in [35, 75, 155, 315, 635] {
             assert_eq!(g.next_early(MS * 5), Some(at(due)));
@@ -285,17 +297,17 @@ mod tests {
     }
 
     #[test]
-    fn where_nearly_all_gaps_are_losses_patience_does_not_last() {
+    fn reordering_delay_decays_under_loss() {
         let mut g = Gaps::default();
         g.open(1, 21, Time::ZERO);
         g.fill(1, Time::ZERO + MS * 4);
         g.early(Time::ZERO + MS * 12, MS * 5, LIMITS);
         assert!((2..=21).all(|n| g.fill(n, Time::ZERO + MS * 13)));
-        assert_eq!(g.patience(MS * 5), MS * 5);
+        assert_eq!(g.initial_delay(MS * 5), MS * 5);
     }
 
     #[test]
-    fn reordering_makes_early_requests_patient() {
+    fn reordering_delays_early_requests() {
         let mut g = Gaps::default();
         g.open(2, 2, Time::ZERO);
         assert!(!g.fill(2, Time::ZERO + MS * 4));
@@ -304,15 +316,15 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_waits_for_is_asked_for_soon_but_not_before_it_can_have_been_overtaken() {
+    fn urgent_gap_is_requested_after_the_urgent_delay() {
         let mut g = Gaps::default();
         g.open(2, 2, Time::ZERO);
-        g.hurry();
+        g.expedite();
         assert_eq!(g.next_early(MS * 5), Some(Time::ZERO + MS));
         assert!(g.early(Time(999_999), MS * 5, LIMITS).is_empty());
         assert_eq!(numbers(&g.early(Time::ZERO + MS, MS * 5, LIMITS)), [2]);
         g.open(4, 4, Time::ZERO + MS);
-        assert_eq!(g.next_early(MS * 5), Some(Time::ZERO + MS * 6), "nobody waits for this one");
+        assert_eq!(g.next_early(MS * 5), Some(Time::ZERO + MS * 6), "this gap is not urgent");
     }
 
     #[test]
@@ -338,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn after_losses_gaps_are_asked_for_sooner_until_one_closes_by_itself() {
+    fn losses_shorten_the_delay_until_reordering_is_seen() {
         let (mut gaps, delay) = (Gaps::default(), Duration::from_millis(5));
         let at = |us| Time::ZERO + Duration::from_micros(us);
         let lost = [1, 3, 5, 7];

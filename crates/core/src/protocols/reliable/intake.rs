@@ -1,38 +1,40 @@
-//! What is acknowledged in the dialects without credits (NAKACK4, UNICAST4): what the application
-//! has consumed. A sender whose window is full of what nobody consumes waits, and so the memory for
-//! it is bounded by the sender's window.
+//! Acknowledgement accounting for the protocols without credits (NAKACK4, UNICAST4).
 //!
-//! Messages that were passed up and not consumed are counted, not listed: with three of them out,
-//! the last three numbers are not acknowledged, whichever they are. While a call of our own
-//! application waits, it cannot consume; then as much again is acknowledged ahead (DECISIONS 16),
-//! and made up for before anything else is.
+//! A receiver acknowledges only the messages that its application has consumed. A sender blocks
+//! when its window is full, so the sender's window bounds the memory for unconsumed messages.
+//!
+//! Unconsumed messages are counted, not listed: if three are outstanding, the last three sequence
+//! numbers stay unacknowledged, whichever messages they are. The local application cannot consume
+//! while it waits for one of its own operations. In that case up to one window is acknowledged in
+//! advance, and later consumption pays off that advance first.
 
 use super::window::Window;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{Batch, Consumed, Message, Pool, Receipt};
 
-/// How much a window takes, and when a receiver speaks up.
+/// The size of a send window and the receiver's acknowledgement threshold.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
-    /// Messages in a window.
+    /// Maximum number of messages in a window.
     pub(super) messages: u32,
-    /// Their payload bytes, where both ends count them.
+    /// Maximum payload of a window, in bytes. Applies only if both ends count bytes.
     pub(super) bytes: u64,
-    /// After so many messages an acknowledgement is sent at once.
+    /// Number of messages after which an acknowledgement is sent immediately.
     pub(super) threshold: u32,
-    /// Whether a full window stops its sender.
+    /// Whether a full window blocks the sender.
     pub(super) blocks: bool,
 }
 
 impl Capacity {
-    /// As configured, where a threshold of 0 stands for a quarter of the window.
+    /// Creates a capacity from configured values. A `threshold` of 0 means a quarter of the window.
     pub(super) fn new(messages: u32, bytes: u64, threshold: u32, blocks: bool) -> Self {
         let messages = messages.max(1);
         let threshold = if threshold == 0 { messages / 4 } else { threshold };
         Self { messages, bytes: bytes.max(1), threshold: threshold.max(1), blocks }
     }
 
-    /// Messages and bytes that a send window still takes; an empty one takes a message of any size.
+    /// Returns the free messages and bytes of a send window. An empty window accepts a message of
+    /// any size.
     pub(super) fn free(&self, window: &Window, counts_bytes: bool) -> (u64, u64) {
         if !self.blocks {
             return (u64::MAX, u64::MAX);
@@ -44,51 +46,60 @@ impl Capacity {
         (u64::from(self.messages).saturating_sub(in_window(window)), bytes)
     }
 
-    /// Whether a message must not wait for room in a window: what others wait for, and what services
-    /// of our own send, which may fill as much again.
+    /// Returns whether `m` bypasses a full window. Control traffic always does. `NO_FC` messages,
+    /// which built-in services send, may fill the window to twice its capacity.
     pub(super) fn exempts(&self, m: &Message, in_window: u64) -> bool {
         is_control(m) || (m.has(Flags::NO_FC) && in_window < 2 * u64::from(self.messages))
     }
 }
 
-/// Messages sent and not acknowledged.
+/// Returns the number of messages that are sent but not acknowledged.
 pub(super) fn in_window(window: &Window) -> u64 {
     window.received().wrapping_sub(window.low()).unsigned_abs()
 }
 
-/// One sender's messages here.
+/// The receiver's consumption and acknowledgement state for one sender.
 #[derive(Clone, Debug)]
 pub(super) struct Intake {
     epoch: u32,
-    /// Passed up and not consumed.
+    /// Number of messages passed up but not consumed.
     unconsumed: i64,
     unconsumed_bytes: u64,
-    /// Of those, so many are acknowledged all the same ([`Intake::grant_one`]).
+    /// Number of unconsumed messages that are acknowledged anyway ([`Intake::grant_one`]).
     granted: i64,
-    /// The highest number that the sender was told.
-    told: i64,
-    /// Bytes consumed since.
+    /// The highest acknowledged sequence number.
+    acked: i64,
+    /// Bytes consumed since the last acknowledgement.
     bytes: u64,
-    /// The sender does not seem to know what it was told.
-    owed: bool,
+    /// Whether the sender appears to have missed the last acknowledgement.
+    repeat: bool,
 }
 
 impl Intake {
-    /// The sender knows that we have everything up to `told`. `epoch` tells the receipts apart from
-    /// those of earlier windows of the same sender.
-    pub(super) fn new(epoch: u32, told: i64) -> Self {
-        Self { epoch, unconsumed: 0, unconsumed_bytes: 0, granted: 0, told, bytes: 0, owed: false }
+    /// Creates the state for a window that is acknowledged up to `acked`. `epoch` distinguishes its
+    /// receipts from those of earlier windows of the same sender.
+    pub(super) fn new(epoch: u32, acked: i64) -> Self {
+        Self {
+            epoch,
+            unconsumed: 0,
+            unconsumed_bytes: 0,
+            granted: 0,
+            acked,
+            bytes: 0,
+            repeat: false,
+        }
     }
 
-    /// A batch goes up: every message that is meant for the application is counted until it is
-    /// consumed. `pool`: `None` where flow control above sees to that.
+    /// Counts each application message in `batch` as unconsumed and gives it a receipt. `pool` is
+    /// `None` if a flow control layer above tracks consumption.
     pub(super) fn pass_up(&mut self, batch: &mut Batch, pool: Option<Pool>) {
         for m in batch.messages_mut() {
             if m.has(Flags::NO_RELIABILITY) {
                 continue;
             }
             let length = m.wire.length();
-            // Exempt messages need not be consumed, but their sender keeps them until it is told.
+            // Exempt messages need not be consumed, but their sender retains them until they are
+            // acknowledged.
             match pool.filter(|_| !m.has(Flags::NO_FC) && !is_control(m)) {
                 Some(pool) => {
                     let bytes = u32::try_from(length).unwrap_or(u32::MAX);
@@ -101,30 +112,31 @@ impl Intake {
         }
     }
 
-    /// The application consumed something of it.
-    pub(super) fn consumed(&mut self, what: &Consumed) {
-        if what.epoch == self.epoch {
-            self.unconsumed = (self.unconsumed - i64::from(what.messages)).max(0);
-            self.unconsumed_bytes = self.unconsumed_bytes.saturating_sub(what.bytes);
+    /// Records that the application consumed messages. Ignores receipts of other epochs.
+    pub(super) fn consumed(&mut self, receipts: &Consumed) {
+        if receipts.epoch == self.epoch {
+            self.unconsumed = (self.unconsumed - i64::from(receipts.messages)).max(0);
+            self.unconsumed_bytes = self.unconsumed_bytes.saturating_sub(receipts.bytes);
             self.granted = self.granted.min(self.unconsumed);
-            self.bytes += what.bytes;
+            self.bytes += receipts.bytes;
         }
     }
 
-    /// A new window, or nobody will consume what was passed up.
+    /// Starts a new epoch and forgets the unconsumed messages, because the window is new or they
+    /// will never be consumed.
     pub(super) fn renew(&mut self, epoch: u32) {
         (self.epoch, self.unconsumed, self.unconsumed_bytes) = (epoch, 0, 0);
         self.granted = 0;
     }
 
-    /// One message more is acknowledged before it is consumed, up to one window of them.
+    /// Allows one more message to be acknowledged before it is consumed, up to one window in total.
     pub(super) fn grant_one(&mut self, capacity: &Capacity) {
         let most = self.unconsumed.min(i64::from(capacity.messages));
         self.granted = (self.granted + 1).min(most);
     }
 
-    /// Messages and bytes that may still be passed up, where we are the sender and no window is
-    /// between; one window of it is forgiven `ahead`.
+    /// Returns how many more messages and bytes this member may send to itself. Such messages have
+    /// no window. `ahead` allows one extra window.
     pub(super) fn free(&self, capacity: &Capacity, ahead: bool) -> (u64, u64) {
         let windows = if ahead { 2 } else { 1 };
         let messages = windows * u64::from(capacity.messages);
@@ -135,49 +147,50 @@ impl Intake {
         (messages.saturating_sub(self.unconsumed()), bytes)
     }
 
-    /// Messages passed up and not consumed.
+    /// Returns the number of messages passed up but not consumed.
     pub(super) fn unconsumed(&self) -> u64 {
         self.unconsumed.unsigned_abs()
     }
 
-    /// The highest number that may be acknowledged: `delivered` less what is not consumed. One
-    /// window of it is forgiven `ahead`.
+    /// Returns the highest sequence number that may be acknowledged: `delivered` minus the number
+    /// of unconsumed messages. With `ahead`, up to one window of those is acknowledged in advance.
     pub(super) fn ackable(&self, delivered: i64, ahead: Option<&Capacity>) -> i64 {
         let ahead = ahead.filter(|c| self.unconsumed_bytes <= c.bytes);
-        let forgiven = ahead.map_or(0, |c| i64::from(c.messages));
-        let missing = (self.unconsumed - forgiven - self.granted).max(0);
+        let advance = ahead.map_or(0, |c| i64::from(c.messages));
+        let missing = (self.unconsumed - advance - self.granted).max(0);
         let upto = delivered.wrapping_sub(missing);
-        if upto.wrapping_sub(self.told) > 0 { upto } else { self.told }
+        if upto.wrapping_sub(self.acked) > 0 { upto } else { self.acked }
     }
 
-    /// The sender repeats itself: it is told again.
-    pub(super) fn owe(&mut self) {
-        self.owed = true;
+    /// Marks the acknowledgement for repetition, because the sender appears to have missed it.
+    pub(super) fn repeat_ack(&mut self) {
+        self.repeat = true;
     }
 
-    /// Whether the sender repeated itself since it was told.
-    pub(super) fn is_owed(&self) -> bool {
-        self.owed
+    /// Returns whether the last acknowledgement must be repeated.
+    pub(super) fn must_repeat_ack(&self) -> bool {
+        self.repeat
     }
 
-    /// Whether there is enough to tell the sender at once.
+    /// Returns whether enough messages or bytes were consumed to acknowledge `upto` immediately.
     pub(super) fn is_due(&self, upto: i64, capacity: &Capacity) -> bool {
-        let news = upto.wrapping_sub(self.told);
-        news >= i64::from(capacity.threshold) || (news > 0 && self.bytes >= capacity.bytes / 4)
+        let progress = upto.wrapping_sub(self.acked);
+        progress >= i64::from(capacity.threshold)
+            || (progress > 0 && self.bytes >= capacity.bytes / 4)
     }
 
-    /// Whether there is anything to tell.
-    pub(super) fn has_news(&self, upto: i64) -> bool {
-        self.owed || upto != self.told
+    /// Returns whether an acknowledgement is pending, either a new one or a repetition.
+    pub(super) fn is_ack_pending(&self, upto: i64) -> bool {
+        self.repeat || upto != self.acked
     }
 
-    /// The sender is told now. Whether that is news.
-    pub(super) fn tell(&mut self, upto: i64) -> bool {
-        let news = self.told != upto;
-        self.told = upto;
+    /// Records an acknowledgement up to `upto`. Returns whether it differs from the previous one.
+    pub(super) fn record_ack(&mut self, upto: i64) -> bool {
+        let progress = self.acked != upto;
+        self.acked = upto;
         self.bytes = 0;
-        self.owed = false;
-        news
+        self.repeat = false;
+        progress
     }
 }
 
@@ -211,31 +224,31 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_consumed_is_not_acknowledged() {
+    fn unconsumed_messages_are_not_acknowledged() {
         let mut intake = Intake::new(1, 0);
         let mut b = batch(5);
         intake.pass_up(&mut b, POOL);
         assert_eq!(intake.ackable(5, None), 0);
         intake.consumed(&taken(&b, 4));
         intake.consumed(&taken(&b, 0));
-        assert_eq!(intake.ackable(5, None), 2, "the number counts, not which");
+        assert_eq!(intake.ackable(5, None), 2, "only the count matters");
     }
 
     #[test]
-    fn what_was_acknowledged_ahead_is_made_up_for_first() {
+    fn advance_acknowledgement_is_paid_off_first() {
         let mut intake = Intake::new(1, 0);
         let mut b = batch(5);
         intake.pass_up(&mut b, POOL);
         let window = Capacity::new(3, 50, 0, true);
         assert_eq!(intake.ackable(5, Some(&Capacity { bytes: 49, ..window })), 0);
         assert_eq!(intake.ackable(5, Some(&window)), 3);
-        intake.tell(3);
+        intake.record_ack(3);
         intake.consumed(&taken(&b, 0));
-        assert_eq!(intake.ackable(5, None), 3, "no step back");
+        assert_eq!(intake.ackable(5, None), 3, "the acknowledgement never decreases");
     }
 
     #[test]
-    fn receipts_of_an_earlier_window_return_nothing() {
+    fn receipts_of_an_earlier_epoch_are_ignored() {
         let mut b = batch(2);
         Intake::new(1, 0).pass_up(&mut b, POOL);
         let mut intake = Intake::new(2, 0);
@@ -246,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_is_due_by_number_or_by_bytes() {
+    fn ack_is_due_by_count_or_by_bytes() {
         let mut intake = Intake::new(1, 0);
         let capacity = Capacity::new(40, 80, 0, true);
         assert!(!intake.is_due(9, &capacity));
@@ -265,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_the_membership_and_of_services_are_not_counted() {
+    fn no_fc_messages_need_no_consumption() {
         let mut intake = Intake::new(1, 0);
         let mut b = Batch::new(id(1), true, false);
         b.push(wire::Message::multicast(Body::Empty).with_flags(Flags::NO_FC).into());

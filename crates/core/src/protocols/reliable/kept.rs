@@ -1,7 +1,9 @@
-//! Messages in a window, in little memory. Nearly all multicasts of a sender differ in payload, flags and
-//! number alone; of those nothing else is stored, and they are put together again when they are needed.
-//! Thousands of messages wait for stability in every window, so that their size is what the windows
-//! cost in memory, in caches, and in time.
+//! Compact storage for the messages in a window.
+//!
+//! Nearly all multicasts of a sender differ only in payload, flags and sequence number. For those,
+//! nothing else is stored, and the message is rebuilt on demand. Every window retains thousands of
+//! messages until they are stable, so the size of an entry determines its memory, cache and time
+//! cost.
 
 use crate::types::message_run::message_of;
 use crate::wire;
@@ -10,29 +12,31 @@ use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use alloc::boxed::Box;
 use bytes::Bytes;
 
-/// A message of a window.
+/// A message stored in a window.
 #[derive(Clone, Debug)]
 pub(super) enum Kept {
-    /// It is as the others are ([`Pattern`]). `wrapped`: but for a header that its payload has too.
+    /// A message that matches the window's [`Pattern`]. If `wrapped`, it has one more header, which
+    /// can be recovered from the payload.
     Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
-    /// It is not.
+    /// Any other message, stored in full.
     Whole(Box<wire::Message>),
 }
 
 impl Kept {
-    /// A message with this payload, without flags and hints, of a window whose [`Pattern`] it fits.
+    /// Creates an entry without flags or hints for a payload that matches the window's [`Pattern`].
     pub(super) fn bare(payload: Bytes, wrapped: bool) -> Self {
         Kept::Plain { flags: Flags::default(), hints: Hints::default(), wrapped, payload }
     }
 
-    /// The same where it does not fit.
+    /// Creates an entry for a message that does not match the pattern, adding its source and
+    /// sequence number header.
     pub(super) fn whole(src: Option<Address>, id: ProtId, seqno: i64, m: wire::Message) -> Self {
         let m = wire::Message { src, ..m };
         let m = m.with_header(id, Header::NakAck(NakAckHeader::Msg(seqno)));
         Kept::Whole(Box::new(m))
     }
 
-    /// Payload bytes, as flow control counts them.
+    /// Returns the payload size in bytes, as flow control counts it.
     pub(super) fn length(&self) -> usize {
         match self {
             Kept::Plain { payload, .. } => payload.len(),
@@ -40,7 +44,7 @@ impl Kept {
         }
     }
 
-    /// Its flags.
+    /// Returns the message flags.
     pub(super) fn flags(&self) -> Flags {
         match self {
             Kept::Plain { flags, .. } => *flags,
@@ -49,7 +53,7 @@ impl Kept {
     }
 }
 
-/// What the plain messages of a window have in common: that of the first one.
+/// The source and protocol id shared by the plain messages of a window, taken from the first one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pattern(Option<Common>);
 
@@ -60,7 +64,7 @@ struct Common {
 }
 
 impl Pattern {
-    /// Keeps message `seqno`.
+    /// Converts message `seqno` into an entry.
     pub(super) fn keep(&mut self, seqno: i64, m: wire::Message) -> Kept {
         if !self.fits(seqno, &m) {
             return Kept::Whole(Box::new(m));
@@ -69,7 +73,7 @@ impl Pattern {
         Kept::Plain { flags: m.flags, hints: m.hints, wrapped: false, payload }
     }
 
-    /// Keeps a copy of message `seqno`.
+    /// Creates an entry from a copy of message `seqno`.
     pub(super) fn keep_copy(&mut self, seqno: i64, m: &wire::Message) -> Kept {
         match &m.body {
             Body::Bytes(Some(payload)) if self.fits(seqno, m) => Kept::Plain {
@@ -82,7 +86,7 @@ impl Pattern {
         }
     }
 
-    /// The message `seqno` that was kept so.
+    /// Converts an entry back into message `seqno`.
     pub(super) fn restore(&self, seqno: i64, kept: Kept) -> wire::Message {
         match (kept, &self.0) {
             (Kept::Whole(m), _) => *m,
@@ -99,7 +103,7 @@ impl Pattern {
         }
     }
 
-    /// A copy of the message `seqno` that is kept so.
+    /// Rebuilds message `seqno` without consuming its entry.
     pub(super) fn copy(&self, seqno: i64, kept: &Kept) -> wire::Message {
         match kept {
             Kept::Whole(m) => wire::Message::clone(m),
@@ -108,11 +112,12 @@ impl Pattern {
     }
 
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
-        let Some(id) = number_alone(seqno, m) else { return false };
+        let Some(id) = sole_seqno_header(seqno, m) else { return false };
         self.takes(m.src.as_ref(), id)
     }
 
-    /// Whether plain messages are of this source and numbered by this protocol.
+    /// Returns whether the pattern has this source and protocol id. The first call sets the
+    /// pattern.
     pub(super) fn takes(&mut self, src: Option<&Address>, id: ProtId) -> bool {
         match &self.0 {
             Some(common) => common.id == id && common.src.as_ref() == src,
@@ -124,8 +129,9 @@ impl Pattern {
     }
 }
 
-/// Whose header a multicast of bytes carries, if it says its number and no other is there.
-fn number_alone(seqno: i64, m: &wire::Message) -> Option<ProtId> {
+/// Returns the protocol id of the header of `m`, if `m` is a multicast with a byte payload whose
+/// only header carries `seqno`.
+fn sole_seqno_header(seqno: i64, m: &wire::Message) -> Option<ProtId> {
     let plain = m.dest.is_none() && matches!(m.body, Body::Bytes(Some(_)));
     let (id, header) = m.headers.iter().next().filter(|_| plain && m.headers.len() == 1)?;
     match header {
@@ -146,9 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn every_message_comes_back_as_it_was_and_only_plain_ones_are_taken_apart() {
+    fn entries_round_trip_and_only_plain_ones_are_compacted() {
         let other_source = wire::Message { src: Some(id(2).into()), ..numbered(7) };
-        let to_one = wire::Message { dest: Some(id(2).into()), ..numbered(7) };
+        let unicast = wire::Message { dest: Some(id(2).into()), ..numbered(7) };
         let empty = wire::Message { body: Body::Empty, ..numbered(7) };
         let null = wire::Message { body: Body::Bytes(None), ..numbered(7) };
         let rsvp = numbered(7).with_header(ProtId::RSVP, Header::Heartbeat);
@@ -161,7 +167,7 @@ mod tests {
             (hinted, true),
             (numbered(8), false),
             (other_source, false),
-            (to_one, false),
+            (unicast, false),
             (empty, false),
             (null, false),
             (rsvp, false),

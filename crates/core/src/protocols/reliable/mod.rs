@@ -1,4 +1,4 @@
-//! Reliable delivery: numbered messages, windows, requests for what is missing.
+//! Reliable delivery: sequence numbers, windows and retransmission.
 
 mod backlog;
 mod gaps;
@@ -20,12 +20,12 @@ use crate::types::message::{NUMBERING, multicast_number};
 use crate::wire;
 use crate::wire::ProtId;
 
-/// The number that its sender gave a message, to all or to one.
+/// Returns the sequence number of a reliable multicast or unicast.
 pub(crate) fn sequence_number(m: &wire::Message) -> Option<i64> {
-    multicast_number(m).or_else(|| syncs::unicast_number(m))
+    multicast_number(m).or_else(|| syncs::unicast_seqno(m))
 }
 
-/// The id of the connection that carried a unicast.
+/// Returns the id of the connection that carried a unicast.
 pub(crate) fn connection_id(m: &wire::Message) -> Option<i16> {
     [ProtId::UNICAST3, ProtId::UNICAST4].into_iter().find_map(|id| match m.headers.get(id)? {
         wire::Header::Unicast(wire::header::UnicastHeader::Data { conn_id, .. }) => Some(*conn_id),
@@ -33,8 +33,9 @@ pub(crate) fn connection_id(m: &wire::Message) -> Option<i16> {
     })
 }
 
-/// The message `whole`, put together from fragments, takes the number of the last one.
-pub(crate) fn take_number(whole: &mut wire::Message, from: &wire::Message) {
+/// Copies the sequence number headers to the reassembled message `whole` from its last fragment,
+/// `from`.
+pub(crate) fn copy_seqno_headers(whole: &mut wire::Message, from: &wire::Message) {
     for id in NUMBERING.into_iter().chain([ProtId::UNICAST3, ProtId::UNICAST4]) {
         if let Some(header) = from.headers.get(id) {
             whole.headers.put(id, header.clone());

@@ -1,35 +1,40 @@
-//! Small payloads that stay in a window are copied out of the receive buffer they came in: a few
-//! bytes would keep all of it alive. Copies share chunks, so that one costs no allocation of its own.
+//! Copies small payloads out of their receive buffer before a window stores them.
+//!
+//! A slice of a few bytes would otherwise keep the whole buffer alive. The copies share chunks, so
+//! a copy needs no allocation of its own.
 
 use super::kept::{Kept, Pattern};
 use crate::wire;
 use crate::wire::{Body, ProtId};
 use bytes::{Bytes, BytesMut};
 
-/// Payloads up to this length are copied; larger ones are a fair share of their buffer.
+/// Payloads up to this length, in bytes, are copied. Larger ones use enough of their buffer to
+/// justify keeping it.
 const SMALL: usize = 1024;
-/// Rows with so many bytes of payload are not copied either: together they are a fair share of it too.
-const LONG_ROW: usize = 16 * 1024;
-/// The size of a chunk of copies.
+/// Message runs with at least this many payload bytes are not copied, for the same reason.
+const LONG_RUN: usize = 16 * 1024;
+/// The size of a chunk, in bytes.
 const CHUNK: usize = 16 * 1024;
 
-/// The chunk that is being filled.
+/// An arena for payload copies. It owns only the chunk that is being filled.
 #[derive(Debug, Default)]
 pub(crate) struct PayloadArena {
     chunk: BytesMut,
 }
 
 impl PayloadArena {
-    /// Makes `m` keepable: its payload owns its memory or is large. The transport's header goes, as
-    /// the cluster name in it lies in the receive buffer too; a message that is sent again gets one.
-    pub(crate) fn park(&mut self, m: &mut wire::Message) {
+    /// Prepares `m` for storage by copying its payload if that is small.
+    ///
+    /// Also removes the transport header, whose cluster name points into the receive buffer. A
+    /// retransmitted message gets a new one.
+    pub(crate) fn detach(&mut self, m: &mut wire::Message) {
         m.headers.remove(ProtId::TP);
         match &mut m.body {
             Body::Bytes(Some(b))
             | Body::Nio { bytes: Some(b), .. }
             | Body::Fragment(b)
             | Body::User(_, b) => self.copy_out(b),
-            // These were built when the message was decoded, or hold nothing.
+            // These bodies are empty or were allocated during decoding.
             Body::Bytes(None)
             | Body::Nio { bytes: None, .. }
             | Body::Empty
@@ -40,19 +45,21 @@ impl PayloadArena {
         }
     }
 
-    /// Keeps a copy of message `seqno`, as [`PayloadArena::park`] would leave it.
+    /// Creates a window entry from a copy of message `seqno`, detached as by
+    /// [`PayloadArena::detach`].
     pub(super) fn copy(&mut self, seqno: i64, m: &wire::Message, pattern: &mut Pattern) -> Kept {
         let mut kept = pattern.keep_copy(seqno, m);
         match &mut kept {
             Kept::Plain { payload, .. } => self.copy_out(payload),
-            Kept::Whole(m) => self.park(m),
+            Kept::Whole(m) => self.detach(m),
         }
         kept
     }
 
-    /// The payloads of a row, as they may be kept: where they are, or all copies in one piece.
-    pub(super) fn row(&mut self, payloads: &[Bytes]) -> impl Iterator<Item = Bytes> {
-        let is_long = payloads.iter().map(Bytes::len).sum::<usize>() >= LONG_ROW;
+    /// Returns the payloads of a message run, ready for storage. The small payloads of a short run
+    /// are copied into one contiguous block, and all others stay in place.
+    pub(super) fn detach_run(&mut self, payloads: &[Bytes]) -> impl Iterator<Item = Bytes> {
+        let is_long = payloads.iter().map(Bytes::len).sum::<usize>() >= LONG_RUN;
         let small = move |p: &&Bytes| !is_long && p.len() <= SMALL;
         let all = payloads.iter().filter(small).map(Bytes::len).sum();
         if self.chunk.capacity() < all {
@@ -86,13 +93,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_payload_leaves_its_buffer_and_a_large_one_stays() {
+    fn only_small_payloads_are_copied() {
         let buffer = Bytes::from(alloc::vec![7u8; 4096]);
-        let mut parking = PayloadArena::default();
+        let mut arena = PayloadArena::default();
         let mut small = wire::Message::multicast(Body::bytes(buffer.slice(0..10)));
         let mut large = wire::Message::multicast(Body::bytes(buffer.slice(0..2000)));
-        parking.park(&mut small);
-        parking.park(&mut large);
+        arena.detach(&mut small);
+        arena.detach(&mut large);
         let at = |m: &wire::Message| m.body.as_bytes().map(|b| b.as_ptr());
         assert_ne!(at(&small), Some(buffer.as_ptr()));
         assert_eq!(at(&large), Some(buffer.as_ptr()));

@@ -1,7 +1,7 @@
-//! When missing messages are asked for: the two timers that reliable layers share, and the request.
+//! Retransmission requests, and the two timers that schedule them in the reliable layers.
 //!
-//! The early timer follows the gap that is due first; the tick runs once per interval while
-//! there is anything to do, and not at all in a quiet group.
+//! The early timer tracks the gap that is due first. The tick fires once per interval while there
+//! is work to do, and not at all in an idle group.
 
 use super::gaps;
 use super::gaps::{Gaps, RequestLimits};
@@ -10,44 +10,46 @@ use crate::wire::{Address, Body, Flags, Header, Object, ProtId, SeqnoList};
 use crate::{Cx, Duration, Message, Time, TimerKey, Trace, Uuid, wire};
 use alloc::vec::Vec;
 
-/// Early requests are due.
+/// Timer for early requests.
 pub(super) const EARLY: TimerKey = TimerKey(1);
-/// A round is over.
+/// Timer for the periodic round.
 pub(super) const TICK: TimerKey = TimerKey(2);
 
-/// Lists per window and round: what is still missing then waits for the next round.
-const LISTS: usize = 32;
-/// Messages that one request is answered with; the requester asks again for the rest.
-pub(super) const MOST_RESENT: usize = 8192;
-/// Payload bytes that one request is answered with.
-pub(super) const MOST_RESENT_BYTES: usize = 2_000_000;
+/// Maximum number of lists per window and round. Further gaps wait for the next round.
+const MAX_LISTS: usize = 32;
+/// Maximum number of messages retransmitted for one request. The requester asks again for the rest.
+pub(super) const MAX_RESENT: usize = 8192;
+/// Maximum payload retransmitted for one request, in bytes.
+pub(super) const MAX_RESENT_BYTES: usize = 2_000_000;
 
-/// What the requests of one turn are answered with together. Each request has a limit, but a packet
-/// may hold any number of them, and whoever asks for too much in one moment asks again.
+/// Limits the retransmissions of one turn.
+///
+/// Each request has its own limit, but a packet may contain any number of requests. A requester
+/// whose request exceeds the budget repeats it later.
 #[derive(Debug, Default)]
-pub(super) struct Served {
+pub(super) struct RetransmitBudget {
     at: Time,
     messages: usize,
     bytes: usize,
-    /// The last request and when it was answered.
+    /// The last request and when it was handled.
     last: Option<(Request, Time)>,
 }
 
-/// A retransmission request: who sent it, whose messages it names, and their sequence numbers.
+/// A retransmission request: the requester, the original sender, and the sequence numbers.
 type Request = (Uuid, Uuid, SeqnoList);
 
-impl Served {
-    /// Messages in one turn.
-    pub(super) const MESSAGES: usize = 8 * MOST_RESENT;
-    /// Payload bytes in one turn.
-    pub(super) const BYTES: usize = 8 * MOST_RESENT_BYTES;
+impl RetransmitBudget {
+    /// Maximum number of messages per turn.
+    pub(super) const MESSAGES: usize = 8 * MAX_RESENT;
+    /// Maximum payload per turn, in bytes.
+    pub(super) const BYTES: usize = 8 * MAX_RESENT_BYTES;
 
     /// Records a request, and returns whether it is a copy of the previous one. A requester waits
-    /// at least [`LEAST_PAUSE`] before it repeats a request, so the network made that copy.
+    /// at least [`MIN_PAUSE`] before it repeats a request, so the network made that copy.
     pub(super) fn is_duplicate(&mut self, by: Uuid, of: Uuid, list: &SeqnoList, now: Time) -> bool {
         let request = (by, of, list.clone());
         let is_same =
-            |(last, at): &(Request, Time)| *last == request && now.since(*at) < COPY_DELAY;
+            |(last, at): &(Request, Time)| *last == request && now.since(*at) < DUPLICATE_WINDOW;
         let is_duplicate = self.last.as_ref().is_some_and(is_same);
         if !is_duplicate {
             self.last = Some((request, now));
@@ -55,7 +57,8 @@ impl Served {
         is_duplicate
     }
 
-    /// Whether a message of `length` bytes may be sent again now. Counts it.
+    /// Returns whether a message of `length` bytes may be retransmitted now, and charges it to the
+    /// budget if so.
     pub(super) fn admits(&mut self, length: usize, now: Time) -> bool {
         if self.at != now {
             (self.at, self.messages, self.bytes) = (now, 0, 0);
@@ -69,7 +72,7 @@ impl Served {
     }
 }
 
-/// The schedule of one layer.
+/// The retransmission timers of one layer.
 #[derive(Debug)]
 pub(super) struct Schedule {
     interval: Duration,
@@ -80,13 +83,14 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Rounds of `interval`, early requests after `delay`, lists that span up to `bits` numbers.
+    /// Creates a schedule with a round every `interval`, early requests after `delay`, and lists
+    /// that span up to `bits` sequence numbers.
     pub(super) fn new(interval: Duration, delay: Duration, bits: u32) -> Self {
-        let limits = RequestLimits { bits: bits.max(1), lists: LISTS };
+        let limits = RequestLimits { bits: bits.max(1), lists: MAX_LISTS };
         Self { interval, delay, limits, early_at: None, ticking: false }
     }
 
-    /// Something is missing in a window with these gaps, or may be: arms what is needed.
+    /// Arms the timers that `gaps` needs, if it is not empty.
     pub(super) fn watch(&mut self, gaps: &Gaps, cx: &mut Cx<'_>) {
         if gaps.is_empty() {
             return;
@@ -96,14 +100,15 @@ impl Schedule {
             return;
         };
         if self.early_at.is_none_or(|armed| at < armed) {
-            // Lists that did not fit are due at once, but not in the same turn again.
-            let at = at.max(cx.now + LEAST_PAUSE);
+            // Gaps that exceeded the list limit are due immediately, but must wait for a later
+            // turn.
+            let at = at.max(cx.now + MIN_PAUSE);
             self.early_at = Some(at);
             cx.arm(EARLY, at);
         }
     }
 
-    /// What is to be asked for now of a window with these gaps: ahead of the round, or in it.
+    /// Returns the lists to request now, for an early request or for the periodic round.
     pub(super) fn due(&self, gaps: &mut Gaps, early: bool, now: Time) -> Vec<SeqnoList> {
         match early {
             true => gaps.early(now, self.delay, self.limits),
@@ -111,12 +116,12 @@ impl Schedule {
         }
     }
 
-    /// The lists with which the numbers of these ascending ranges are asked for.
+    /// Packs ascending ranges into request lists.
     pub(super) fn lists(&self, ranges: impl Iterator<Item = (i64, i64)>) -> Vec<SeqnoList> {
         gaps::lists_of(ranges, self.limits)
     }
 
-    /// The tick is wanted.
+    /// Arms the tick unless it is already armed.
     pub(super) fn tick_later(&mut self, cx: &mut Cx<'_>) {
         if !self.ticking {
             self.ticking = true;
@@ -124,17 +129,17 @@ impl Schedule {
         }
     }
 
-    /// The early timer fired.
+    /// Records that the early timer fired.
     pub(super) fn early_fired(&mut self) {
         self.early_at = None;
     }
 
-    /// The tick fired.
+    /// Records that the tick fired.
     pub(super) fn tick_fired(&mut self) {
         self.ticking = false;
     }
 
-    /// Back to no timers.
+    /// Disarms both timers.
     pub(super) fn reset(&mut self, cx: &mut Cx<'_>) {
         (self.early_at, self.ticking) = (None, false);
         cx.disarm(EARLY);
@@ -142,11 +147,11 @@ impl Schedule {
     }
 }
 
-const LEAST_PAUSE: Duration = Duration::from_millis(1);
-/// An identical request within this time is a duplicate. It is below [`LEAST_PAUSE`] to allow for jitter.
-const COPY_DELAY: Duration = Duration::from_micros(500);
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+/// An identical request within this time is a duplicate. It is below [`MIN_PAUSE`] to allow for jitter.
+const DUPLICATE_WINDOW: Duration = Duration::from_micros(500);
 
-/// Requests and repetitions so far.
+/// Counters of retransmission requests and retransmissions.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     requests_sent: u64,
@@ -156,8 +161,8 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// Asks `from` for the numbers of `of` in `list`, which are missing in a window of this kind that
-    /// has delivered so far.
+    /// Requests the messages of `of` in `list` from member `from`. The window kind and its
+    /// delivered mark are only traced.
     pub(super) fn request(
         &mut self,
         from: Uuid,
@@ -176,7 +181,7 @@ impl Counters {
         cx.send_down(request(from.into(), id, header, list));
     }
 
-    /// Counts and traces that message `seqno` of `of` goes out again, to one or to all, and sends it.
+    /// Retransmits, counts and traces message `seqno` of `of`. `to` is `None` for a multicast.
     pub(super) fn resend(
         &mut self,
         to: Option<Uuid>,
@@ -190,7 +195,7 @@ impl Counters {
         cx.send_down(m);
     }
 
-    /// `resent`: what JGroups calls the repetitions of this layer.
+    /// Reports the counters. `resent` is JGroups' name for this layer's retransmission counter.
     pub(super) fn inspect(&self, resent: &str, out: &mut dyn FnMut(&str, u64)) {
         out("xmit_reqs_sent", self.requests_sent);
         out("xmit_reqs_received", self.requests_received);
@@ -199,14 +204,14 @@ impl Counters {
     }
 }
 
-/// A request for the numbers in `list`.
+/// Builds a retransmission request for the sequence numbers in `list`.
 pub(super) fn request(to: Address, id: ProtId, header: Header, list: SeqnoList) -> wire::Message {
     wire::Message::unicast(to, Body::object(Object::SeqnoList(list)))
         .with_flags(Flags::OOB | Flags::NO_FC)
         .with_header(id, header)
 }
 
-/// The numbers a request names.
+/// Returns the sequence numbers in a retransmission request.
 pub(super) fn requested(m: &wire::Message) -> Option<&SeqnoList> {
     match &m.body {
         Body::Object(Some(o)) => match &**o {

@@ -1,44 +1,46 @@
-//! Storage of a window: a ring of segments of slots. A segment exists only where a message is, so a
-//! number far above the others costs one segment and 8 bytes per segment in between, and growing
-//! moves pointers, never messages. One segment is kept for reuse: a steady flow allocates nothing.
+//! Window storage: a ring of fixed-size segments of slots.
+//!
+//! Only segments that contain a message are allocated, so a sequence number far above the others
+//! costs one segment plus 8 bytes per skipped segment. Growing the ring moves pointers, never
+//! messages. One segment is kept for reuse, so a steady flow does not allocate.
 
 use super::kept::Kept;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
-/// What is known of one number.
+/// The state of one sequence number.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Slot {
-    /// Nothing is here.
+    /// No message is stored.
     #[default]
     Empty,
     /// Received (or sent), not yet delivered.
     Held(Kept),
-    /// Delivered, and kept for others.
+    /// Delivered, and retained for retransmission.
     Delivered(Kept),
-    /// Delivered ahead of its turn, and not kept.
+    /// Delivered out of order, and not retained.
     Spent,
 }
 
 const SEGMENT: usize = 64;
 type Segment = Box<[Slot; SEGMENT]>;
 
-/// Slots by number, from a base upwards.
+/// Slots indexed by sequence number.
 #[derive(Clone, Debug)]
 pub(super) struct Slots {
-    /// The number of the first slot of the first segment.
+    /// The sequence number of the first slot of the first segment.
     base: i64,
     segments: VecDeque<Option<Segment>>,
     spare: Option<Segment>,
 }
 
 impl Slots {
-    /// No slots; the first number will be `base` or higher.
+    /// Creates empty storage for sequence numbers from `base` upwards.
     pub(super) fn new(base: i64) -> Self {
         Self { base, segments: VecDeque::new(), spare: None }
     }
 
-    /// Whether nothing is stored at all.
+    /// Returns whether the ring has no segments.
     pub(super) fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
@@ -48,22 +50,22 @@ impl Slots {
         Some((at / SEGMENT, at % SEGMENT))
     }
 
-    /// The slot of `seqno`, if its segment exists.
+    /// Returns the slot of `seqno`, if its segment exists.
     #[inline]
     pub(super) fn get(&self, seqno: i64) -> Option<&Slot> {
         let (segment, at) = self.index(seqno)?;
         self.segments.get(segment)?.as_ref().map(|s| &s[at])
     }
 
-    /// The slot of `seqno`, if its segment exists, to be changed.
+    /// Returns the slot of `seqno` mutably, if its segment exists.
     #[inline]
     pub(super) fn get_mut(&mut self, seqno: i64) -> Option<&mut Slot> {
         let (segment, at) = self.index(seqno)?;
         self.segments.get_mut(segment)?.as_mut().map(|s| &mut s[at])
     }
 
-    /// Stores `slot` for `seqno`, which is not below what was dropped. `low` is the number up to
-    /// which nothing is stored.
+    /// Stores `slot` at `seqno`, which must not have been trimmed. `low` is the window's low mark:
+    /// nothing is stored at or below it.
     #[inline]
     pub(super) fn put(&mut self, seqno: i64, slot: Slot, low: i64) {
         if self.segments.is_empty() {
@@ -82,13 +84,13 @@ impl Slots {
         slots[at] = slot;
     }
 
-    /// Takes what is in the slot of `seqno`.
+    /// Takes the contents of the slot of `seqno`, leaving it empty.
     #[inline]
     pub(super) fn take(&mut self, seqno: i64) -> Slot {
         self.get_mut(seqno).map(core::mem::take).unwrap_or_default()
     }
 
-    /// Gives back the segments that end at or below `low`; their slots were taken before.
+    /// Releases the segments that end at or below `low`. Their slots must be empty.
     pub(super) fn trim(&mut self, low: i64) {
         while !self.segments.is_empty() {
             let last = self.base.wrapping_add(SEGMENT as i64 - 1);
@@ -103,7 +105,7 @@ impl Slots {
         }
     }
 
-    /// Forgets everything stored: nothing is held above `low` either.
+    /// Releases all segments if the window is drained, that is, if `low` equals `received`.
     pub(super) fn clear_if_drained(&mut self, low: i64, received: i64) {
         if low == received && !self.segments.is_empty() {
             if let Some(done) = self.segments.pop_front().flatten() {

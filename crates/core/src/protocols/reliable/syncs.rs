@@ -1,6 +1,8 @@
-//! What the reliable layers know of synchronous sends (RSVP, which sits above them): when such a
-//! message is in a window as a whole, and which numbers our own ones have. A message that was cut
-//! counts when all of its fragments do; only the first of them names the id.
+//! Tracks synchronous sends for RSVP, which sits above the reliable layers.
+//!
+//! The receiver detects when a synchronous message is completely in its window. The sender records
+//! the sequence numbers of its synchronous messages. A fragmented message is complete when all its
+//! fragments are, and only the first fragment carries the RSVP id.
 
 use crate::wire;
 use crate::wire::header::{FragHeader, RsvpKind, UnicastHeader};
@@ -8,18 +10,18 @@ use crate::wire::{Flags, Header, ProtId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// Cut messages of one sender that are here in part; beyond it the oldest is forgotten, and is
-/// acknowledged when it is delivered.
-const MOST_OPEN: usize = 64;
+/// Maximum number of partly received messages per sender. Beyond it the oldest is forgotten, and is
+/// acknowledged on delivery instead.
+const MAX_PARTIAL: usize = 64;
 
-/// A message, or a fragment of one, that asks for an acknowledgement.
+/// The RSVP id and fragment header of a message or fragment that requests an acknowledgement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     id: Option<i16>,
     fragment: Option<FragHeader>,
 }
 
-/// What `m` asks for, if anything.
+/// Returns the mark of `m`, if it belongs to a synchronous send.
 pub(super) fn mark(m: &wire::Message) -> Option<Mark> {
     if !m.flags.intersects(Flags::RSVP | Flags::RSVP_NB) {
         return None;
@@ -35,7 +37,7 @@ pub(super) fn mark(m: &wire::Message) -> Option<Mark> {
     (id.is_some() || fragment.is_some()).then_some(Mark { id, fragment })
 }
 
-/// Cut messages of one sender of which not all is here.
+/// The partly received fragmented synchronous messages of one sender.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Arrivals {
     open: BTreeMap<i64, Part>,
@@ -44,77 +46,79 @@ pub(super) struct Arrivals {
 #[derive(Clone, Debug, Default)]
 struct Part {
     /// A fragment can arrive twice, under different sequence numbers.
-    here: BTreeSet<i32>,
+    received: BTreeSet<i32>,
     id: Option<i16>,
 }
 
 impl Arrivals {
-    /// The window took a message with this mark. The id, if all of the message is here.
+    /// Records that the window accepted a message with this mark. Returns the RSVP id once the
+    /// message is complete.
     pub(super) fn note(&mut self, mark: Mark) -> Option<i16> {
         let Some(FragHeader { id: fragment, frag, total, .. }) = mark.fragment else {
             return mark.id;
         };
         let part = self.open.entry(fragment).or_default();
-        part.here.insert(frag);
+        part.received.insert(frag);
         part.id = part.id.or(mark.id);
-        if part.here.len() as i64 >= i64::from(total) {
+        if part.received.len() as i64 >= i64::from(total) {
             return self.open.remove(&fragment)?.id;
         }
-        if self.open.len() > MOST_OPEN {
+        if self.open.len() > MAX_PARTIAL {
             self.open.pop_first();
         }
         None
     }
 }
 
-/// The numbers of a message of our own.
+/// The first and last sequence numbers of a sent message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Numbers {
     pub(super) first: i64,
     pub(super) last: i64,
 }
 
-/// Our own messages of one window that wait for acknowledgements, by their ids.
+/// The unacknowledged synchronous messages of one send window, by RSVP id.
 #[derive(Debug, Default)]
 pub(super) struct OwnSyncs {
     sent: BTreeMap<i16, Numbers>,
-    /// Ids by the number of the cut message, while its fragments are leaving.
-    cut: BTreeMap<i64, (i16, i32)>,
+    /// The RSVP id and number of unsent fragments of each partly sent message, by fragmentation id.
+    fragmented: BTreeMap<i64, (i16, i32)>,
 }
 
 impl OwnSyncs {
-    /// `m` was given this number.
+    /// Records that `m` was assigned `seqno`.
     pub(super) fn note(&mut self, m: &wire::Message, seqno: i64) {
         let Some(mark) = mark(m) else { return };
         if let Some(id) = mark.id {
             self.sent.insert(id, Numbers { first: seqno, last: seqno });
             if let Some(FragHeader { id: fragment, total, .. }) = mark.fragment {
-                self.cut.insert(fragment, (id, total - 1));
+                self.fragmented.insert(fragment, (id, total - 1));
             }
             return;
         }
         let Some(FragHeader { id: fragment, .. }) = mark.fragment else { return };
-        let Some((id, left)) = self.cut.get_mut(&fragment) else { return };
+        let Some((id, left)) = self.fragmented.get_mut(&fragment) else { return };
         if let Some(numbers) = self.sent.get_mut(id) {
             numbers.last = seqno;
         }
         *left -= 1;
         if *left <= 0 {
-            self.cut.remove(&fragment);
+            self.fragmented.remove(&fragment);
         }
     }
 
-    /// The numbers of the message of this id, if all of it has left and they are not covered.
+    /// Returns the sequence numbers of message `id`, if it is completely sent and not yet covered.
     pub(super) fn numbers(&self, id: i16) -> Option<Numbers> {
         self.sent.get(&id).filter(|_| self.is_whole(id)).copied()
     }
 
-    /// Whether no fragment of it is still to leave.
+    /// Returns whether all fragments of message `id` have been sent.
     fn is_whole(&self, id: i16) -> bool {
-        !self.cut.values().any(|(open, _)| *open == id)
+        !self.fragmented.values().any(|(open, _)| *open == id)
     }
 
-    /// Everything up to `seqno` arrived everywhere. The ids of the messages that this covers.
+    /// Removes the messages that are covered now that all receivers have everything up to `seqno`,
+    /// and returns their ids.
     pub(super) fn covered(&mut self, seqno: i64) -> Vec<i16> {
         let covered = |(_, n): &(&i16, &Numbers)| seqno.wrapping_sub(n.last) >= 0;
         let ids: Vec<i16> = self.sent.iter().filter(covered).map(|(id, _)| *id).collect();
@@ -124,8 +128,8 @@ impl OwnSyncs {
     }
 }
 
-/// The number that its sender gave a unicast.
-pub(super) fn unicast_number(m: &wire::Message) -> Option<i64> {
+/// Returns the sequence number of a reliable unicast.
+pub(super) fn unicast_seqno(m: &wire::Message) -> Option<i64> {
     [ProtId::UNICAST3, ProtId::UNICAST4].iter().find_map(|id| match m.headers.get(*id)? {
         Header::Unicast(UnicastHeader::Data { seqno, .. }) => Some(*seqno),
         _ => None,
@@ -147,19 +151,19 @@ mod tests {
         if frag > 0 {
             return m;
         }
-        let asks = RsvpHeader { kind: RsvpKind::Request, id: 7 };
-        m.with_header(ProtId::RSVP, Header::Rsvp(asks))
+        let request = RsvpHeader { kind: RsvpKind::Request, id: 7 };
+        m.with_header(ProtId::RSVP, Header::Rsvp(request))
     }
 
     #[test]
-    fn a_cut_message_has_arrived_when_its_last_missing_fragment_has() {
+    fn fragmented_sync_arrives_with_its_last_missing_fragment() {
         let mut arrivals = Arrivals::default();
         let mut note = |frag| mark(&part(frag, 3)).and_then(|m| arrivals.note(m));
         assert_eq!((note(2), note(0), note(0), note(1)), (None, None, None, Some(7)));
     }
 
     #[test]
-    fn the_numbers_of_a_cut_message_span_its_fragments() {
+    fn seqnos_of_a_fragmented_sync_span_its_fragments() {
         let mut own = OwnSyncs::default();
         for (frag, seqno) in [(0, 4), (1, 6), (2, 7)] {
             own.note(&part(frag, 3), seqno);
@@ -170,11 +174,11 @@ mod tests {
     }
 
     #[test]
-    fn a_message_whose_fragments_are_still_leaving_is_neither_covered_nor_repeated() {
+    fn partly_sent_sync_is_neither_covered_nor_retransmitted() {
         let mut own = OwnSyncs::default();
         own.note(&part(0, 2), 1);
         assert!(own.covered(1).is_empty());
-        assert_eq!(own.numbers(7), None, "nor repeated");
+        assert_eq!(own.numbers(7), None, "a partly sent message is not retransmitted");
         own.note(&part(1, 2), 2);
         assert!(own.numbers(7).is_some());
         assert_eq!(own.covered(2), [7]);

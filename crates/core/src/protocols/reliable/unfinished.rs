@@ -1,9 +1,9 @@
-//! Fragments that are sent again after a merge, so that their message arrives whole (decision 060).
+//! Fragments that are resent after a merge, so that their message arrives complete (decision 060).
 //!
-//! The rest of a fragmented message can wait for credit or for a window while a merge happens.
-//! Members that the merge brings back never received its first fragments, or discarded them when
-//! they excluded the sender. The reliable layers therefore keep a message's fragments until its last
-//! one has a sequence number, and after a merge send them again ahead of the rest.
+//! The rest of a fragmented message can be waiting for credit or window capacity when a merge
+//! happens. Members that the merge brings back never received its first fragments, or discarded
+//! them when they excluded the sender. The reliable layers therefore keep a message's fragments
+//! until the last one has a sequence number, and after a merge resend them ahead of the rest.
 
 use crate::protocols::sequencer::ordered_fragment;
 use crate::wire::header::FragHeader;
@@ -22,7 +22,7 @@ pub(super) struct Unfinished {
 /// The fragments that have been sent. They share the buffer of those that have not.
 #[derive(Debug, Default)]
 struct Head {
-    /// This member sent them as the sequencer.
+    /// Whether this member sent the fragments as the sequencer.
     ordered: bool,
     fragments: BTreeMap<i32, wire::Message>,
 }
@@ -57,13 +57,13 @@ impl Unfinished {
     /// them again from the first fragment.
     pub(super) fn enter(&mut self, view: &View, local: Uuid) {
         self.messages.retain(|(author, _), head| {
-            let stays = view.contains(*author) && view.together(local, *author);
-            !head.ordered || view.coordinator() == local && stays
+            let survives = view.contains(*author) && view.together(local, *author);
+            !head.ordered || view.coordinator() == local && survives
         });
     }
 
-    /// The fragments to send again, in order. They bypass flow control, which has already admitted
-    /// the fragments that must follow them.
+    /// Returns the fragments to resend, in order. They bypass flow control, which has already
+    /// admitted the fragments that must follow them.
     #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn repeat(&self, cx: &Cx<'_>) -> Vec<Message> {
         #[cfg(feature = "mutants")]

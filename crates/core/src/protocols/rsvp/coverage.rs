@@ -1,12 +1,12 @@
-//! The earlier messages that an acknowledgement covers.
+//! Determines the earlier messages that an acknowledgement covers.
 //!
 //! Without total order they are those with a lower sequence number. With it a sender has two
-//! streams of multicasts: its own (`OOB`, `NO_TOTAL_ORDER`) and its part of the sequencer's. A sender
-//! that uses both puts its position in the other stream into each synchronous multicast
+//! streams of multicasts: its own (`OOB`, `NO_TOTAL_ORDER`) and its part of the sequencer's. A
+//! sender that uses both puts its position in the other stream into each synchronous multicast
 //! (docs/reference/wire-extensions.md).
 
+use super::consumption::Source;
 use super::flush_payload::Positions;
-use super::inbox::Source;
 use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
@@ -48,7 +48,7 @@ pub(super) struct Streams {
     sent_unordered: bool,
 }
 
-/// Whether every message of `source` up to `number` has been passed to the application.
+/// Returns whether every message of `source` up to `number` has been passed to the application.
 ///
 /// Only reliable at the end of a turn, when no batch is on its way up.
 pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
@@ -61,33 +61,33 @@ pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
 }
 
 impl Coverage {
-    /// The sender's own stream up to `number`.
+    /// Covers the sender's own stream up to `number`.
     pub(super) fn own(number: i64) -> Self {
         Self { own: Some(number), ..Self::default() }
     }
 
-    /// The stream of the sequencer of `view` up to `number`.
+    /// Covers the stream of the sequencer of `view` up to `number`.
     pub(super) fn ordered(view: u64, number: i64) -> Self {
         Self { ordered: Some(OrderedPosition { view, number }), ..Self::default() }
     }
 
-    /// Whether it names a position in the stream in which `m` did not arrive.
+    /// Returns whether the coverage has a position in the stream in which `m` did not arrive.
     pub(super) fn spans_streams(&self, m: &Message) -> bool {
         if m.ordered.is_some() { self.own.is_some() } else { self.ordered.is_some() }
     }
 
-    /// Whether it covers nothing that could still arrive.
+    /// Returns whether the coverage includes nothing that could still arrive.
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether it names a later message than `covered`. An ordered message names no position in its
-    /// own stream, because nothing overtakes it there.
+    /// Returns whether the coverage extends beyond `covered`. The coverage of an ordered message
+    /// has no position in its own stream, because nothing overtakes it there.
     pub(super) fn exceeds(&self, covered: &Self) -> bool {
         self.own > covered.own || covered.ordered.is_some_and(|at| self.ordered > Some(at))
     }
 
-    /// Extends it to what `other`, the coverage of a later arrival, covers.
+    /// Extends the coverage to include `other`, the coverage of a later arrival.
     pub(super) fn extend(&mut self, other: Self) {
         if other.connection.is_some() && other.connection != self.connection {
             (self.own, self.connection) = (None, other.connection);
@@ -105,17 +105,17 @@ impl Streams {
         }
     }
 
-    /// The number of the installed view.
+    /// Returns the number of the installed view.
     pub(super) fn view(&self) -> u64 {
         self.view
     }
 
-    /// Whether the sequencer has changed, or a merge has happened, since `view`.
+    /// Returns whether the sequencer has changed, or a merge has happened, since `view`.
     pub(super) fn term_began_after(&self, view: u64) -> bool {
         self.sequencer.is_some_and(|(_, since)| since > view)
     }
 
-    /// A position behind all multicasts of this member on `path` that are no longer queued.
+    /// Returns a position after all multicasts of this member on `path` that are no longer queued.
     pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<Positions> {
         let stream = if path == Path::Ordered { self.sequencer?.0 } else { cx.local() };
         let digest = cx.ask_below(|reply| Query::DigestOf(stream, reply))?;
@@ -125,15 +125,15 @@ impl Streams {
         Some(Positions { view: self.view, streams })
     }
 
-    /// Notes an outgoing message.
+    /// Records an outgoing message.
     pub(super) fn note_sent(&mut self, m: &Message) {
         self.sent_unordered |= m.has(Flags::OOB | Flags::NO_TOTAL_ORDER)
             && m.is_multicast()
             && !m.has(Flags::NO_RELIABILITY);
     }
 
-    /// Adds the position in the other stream to a synchronous multicast. The entry layer has held
-    /// it back until all earlier messages of that stream had their sequence numbers.
+    /// Adds the position in the other stream to a synchronous multicast. The admission layer has
+    /// held the message back until all earlier messages of that stream had sequence numbers.
     pub(super) fn stamp(&self, m: &mut Message, cx: &Cx<'_>) {
         #[cfg(feature = "mutants")]
         if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
@@ -159,7 +159,7 @@ impl Streams {
         }
     }
 
-    /// What the acknowledgement of `m`, a synchronous message of `src`, covers.
+    /// Returns the coverage of the acknowledgement of `m`, a synchronous message of `src`.
     pub(super) fn coverage_of(&self, src: Uuid, m: &Message) -> Coverage {
         let mut coverage = Coverage { ordered: None, ..self.position_of(m) };
         if let Some(Header::Sequencer2(h)) = m.headers.get(ProtId::SEQUENCER2)
@@ -170,7 +170,7 @@ impl Streams {
             match h.kind {
                 OWN_POSITION => coverage.own = coverage.own.max(Some(h.seqno)),
                 ORDERED_POSITION => {
-                    // The stream's numbers compare only within one sequencer's term.
+                    // The stream's seqnos are comparable only within one sequencer's term.
                     let same_term = self.sequencer.is_some_and(|(_, since)| since <= view);
                     let position = OrderedPosition { view, number: h.seqno };
                     coverage.ordered = same_term.then_some(position);
@@ -181,7 +181,7 @@ impl Streams {
         coverage
     }
 
-    /// The position of `m`, which arrives now, in its stream.
+    /// Returns the position of the incoming message `m` in its stream.
     pub(super) fn position_of(&self, m: &Message) -> Coverage {
         let ordered =
             m.ordered.as_ref().map(|m| OrderedPosition { view: self.view, number: m.number });
@@ -189,7 +189,7 @@ impl Streams {
         Coverage { own: sequence_number(m), connection, ordered }
     }
 
-    /// Whether `coverage` includes `m`, which arrives now.
+    /// Returns whether `coverage` includes the incoming message `m`.
     pub(super) fn includes(&self, coverage: &Coverage, m: &Message) -> bool {
         let ordered = m.ordered.as_ref().zip(coverage.ordered).is_some_and(|(m, at)| {
             let same_term = self.sequencer.is_some_and(|(_, since)| since <= at.view);
@@ -199,7 +199,7 @@ impl Streams {
         ordered || (own.is_some() && own <= coverage.own && connection == coverage.connection)
     }
 
-    /// Whether all that `coverage` names of `source` has been passed to the application.
+    /// Returns whether all messages of `source` in `coverage` have been passed to the application.
     pub(super) fn has_delivered(&self, source: Source, coverage: &Coverage, cx: &Cx<'_>) -> bool {
         let ordered = |at: OrderedPosition| match self.sequencer {
             _ if self.view < at.view => false,

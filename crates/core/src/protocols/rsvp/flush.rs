@@ -1,20 +1,24 @@
-//! Flush: when it ends, everybody has delivered all multicasts that anybody had sent when it began.
+//! Flush: completes when every member has delivered all multicasts that any member had sent when
+//! the flush began.
 //!
-//! The caller asks each member what it has multicast, then tells each what to reach, and each answers
-//! when its application has consumed that much: four small unicasts for each other member, whatever
-//! was sent. Nothing is blocked meanwhile. What a member misses of it is asked for at once, as the
-//! numbers show it. The steps are not numbered; the caller repeats them until they are answered.
+//! In the first phase the caller asks each member for its last seqno. In the second it sends the
+//! combined target to each member, which replies once its application has consumed up to that
+//! target. This costs four small unicasts per member, regardless of the traffic, and blocks no
+//! sends. The target reveals missing messages, which a member requests immediately. The steps are
+//! sent unreliably, and the caller repeats them until it has a reply.
 //!
-//! A member answers the first step only when every multicast that it had accepted has a sequence
-//! number. With total order that is a number of the sequencer, so the answer names it too.
+//! A member replies in the first phase only when every multicast that it had accepted has a
+//! sequence number. With total order that is a seqno of the sequencer, so the reply includes the
+//! sequencer's position.
 //!
-//! A JGroups member cannot be asked. Of its messages those are covered that some member of this
-//! toolkit had received when it was asked, and it counts as done when STABLE says so.
+//! A JGroups member does not take part. The flush covers those of its messages that some rgroups
+//! member had received when it replied, and the JGroups member counts as done once STABLE reports
+//! the target as stable.
 
 use super::Rsvp;
+use super::consumption::Source;
 use super::coverage::is_delivered;
 use super::flush_payload::{FlushPayload, Positions, Status, Step};
-use super::inbox::Source;
 use super::reports::Reporter;
 use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
 use crate::stack::queued::{Filter, Paths};
@@ -26,21 +30,21 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Steps without an answer are repeated after this.
+/// The interval at which requests without a reply are repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(250);
 pub(super) const FLUSH: TimerKey = TimerKey(u64::MAX - 1);
-/// Flushes of one caller that a member takes part in at a time; the oldest is given up, and taken up
-/// again when its caller repeats it.
-const MOST_VISITS: usize = 16;
+/// Maximum number of concurrent flushes per caller in which a member takes part. Beyond it the
+/// oldest is dropped, and resumed when its caller repeats the request.
+const MAX_FLUSHES_PER_CALLER: usize = 16;
 
-/// The state of both roles.
+/// The flush state of this member, as caller and as participant.
 #[derive(Debug, Default)]
 pub(super) struct Flushes {
     own: BTreeMap<u64, Flush>,
-    /// First steps that are not answered yet, by caller and number.
+    /// Pending first-phase requests, by caller and flush number.
     asks: BTreeMap<(Uuid, u64), Ask>,
-    /// Second steps that are not answered yet, each with [`Status::incomplete`] so far.
-    visits: BTreeMap<(Uuid, u64), (Visit, bool)>,
+    /// Pending second-phase requests, each with its [`Status::incomplete`] so far.
+    targets: BTreeMap<(Uuid, u64), (TargetWait, bool)>,
     last: u64,
     /// Failures of this member's application since each member joined the view.
     failures_here: BTreeMap<Uuid, u64>,
@@ -50,7 +54,7 @@ pub(super) struct Flushes {
 }
 
 impl Flushes {
-    /// Notes what became of consumed multicasts.
+    /// Records the disposition of consumed multicasts.
     pub(super) fn note(&mut self, disposition: Disposition, members: &[Uuid]) {
         match disposition {
             Disposition::Handled => {}
@@ -72,21 +76,21 @@ impl Flushes {
     }
 }
 
-/// A flush of our own.
+/// A flush that this member started.
 #[derive(Debug)]
 struct Flush {
     op: OpId,
     token: SendToken,
     until: Option<Time>,
-    /// Who has not said what it sent.
-    unasked: Vec<Uuid>,
-    /// What is to be reached, of each sender.
+    /// The members that have not replied in the first phase.
+    unreplied: Vec<Uuid>,
+    /// The seqno to reach, for each sender.
     target: BTreeMap<Uuid, i64>,
-    /// The highest view number of the caller and of the members that have answered.
+    /// The highest view number of the caller and of the members that have replied.
     view: u64,
-    /// Who has not reached it.
+    /// The members that have not reached the target.
     awaited: Vec<Uuid>,
-    /// Who has, and with which status.
+    /// The members that have reached the target, with their status.
     reached: Vec<(Uuid, Status)>,
     by_stability: Vec<Uuid>,
     left: Vec<Uuid>,
@@ -98,7 +102,7 @@ impl Flush {
         Positions { view: self.view, streams: self.target.iter().map(|(m, n)| (*m, *n)).collect() }
     }
 
-    /// Extends the target by the answer of a member.
+    /// Extends the target with the reply of a member.
     fn raise(&mut self, sent: &Positions) {
         self.view = self.view.max(sent.view);
         for (m, n) in &sent.streams {
@@ -108,30 +112,30 @@ impl Flush {
     }
 }
 
-/// What the answer to a first step waits for.
+/// The condition that a first-phase reply waits for.
 #[derive(Clone, Copy, Debug)]
 enum Ask {
     /// The end of the turn, by which the driver has reported its backlog.
     Received,
-    /// The driver to have submitted so many requests.
+    /// The driver has submitted this many requests.
     Submitting(u64),
-    /// The accepted multicasts below this serial number to have sequence numbers.
+    /// The accepted multicasts below this serial number have sequence numbers.
     Numbering(u64),
 }
 
-/// What the answer to a second step waits for.
+/// The condition that a second-phase reply waits for.
 #[derive(Debug)]
-enum Visit {
-    /// These positions to be passed to the application.
+enum TargetWait {
+    /// The messages up to these positions have been passed to the application.
     Receiving(Vec<(Uuid, i64)>),
-    /// The application to have consumed up to these places.
+    /// The application has consumed the segments up to these ids.
     Consuming(Vec<(Source, u32)>),
 }
 
-/// Inserts the entry of a caller's flush, in place of that caller's oldest if it has too many.
+/// Inserts the entry of a caller's flush, evicting that caller's oldest if it has too many.
 fn insert_bounded<T>(map: &mut BTreeMap<(Uuid, u64), T>, key: (Uuid, u64), value: T) {
     let mut of_caller = map.range((key.0, 0)..=(key.0, u64::MAX)).map(|(key, _)| *key);
-    if of_caller.clone().count() >= MOST_VISITS
+    if of_caller.clone().count() >= MAX_FLUSHES_PER_CALLER
         && let Some(oldest) = of_caller.next()
     {
         map.remove(&oldest);
@@ -148,7 +152,8 @@ fn remove_if<T>(
     done.iter().filter_map(|key| map.remove_entry(key)).collect()
 }
 
-/// Whether `former` was removed from the view before its multicast `number` was delivered here.
+/// Returns whether `former` was removed from the view before its multicast `number` was delivered
+/// here.
 fn ended_before(former: Uuid, number: i64, cx: &Cx<'_>) -> bool {
     let Some(list) = cx.ask_below(|reply| Query::FormerMembers(reply)) else {
         return false;
@@ -156,26 +161,26 @@ fn ended_before(former: Uuid, number: i64, cx: &Cx<'_>) -> bool {
     list.iter().any(|(m, delivered)| *m == former && delivered.wrapping_sub(number) < 0)
 }
 
-/// The next serial number, and the driver's backlog.
+/// Returns the next serial number and the driver's backlog.
 fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
     cx.ask_above(|reply| Query::Submissions(reply)).unwrap_or_default()
 }
 
 impl Rsvp {
-    /// The application wants a flush.
+    /// Starts a flush for the application.
     pub(super) fn flush(&mut self, op: OpId, until: Option<Time>, cx: &mut Cx<'_>) {
         self.flushes.last += 1;
         let number = self.flushes.last;
         let local = cx.local();
         let awaited: Vec<Uuid> = cx.group().members().to_vec();
-        let unasked =
+        let unreplied =
             awaited.iter().copied().filter(|m| *m == local || capabilities::flushes(*m)).collect();
         self.flushes.asks.insert((local, number), Ask::Numbering(submissions(cx).0));
         let flush = Flush {
             op,
             token: cx.app_token(op),
             until,
-            unasked,
+            unreplied,
             target: BTreeMap::new(),
             view: self.streams.view(),
             awaited,
@@ -185,11 +190,11 @@ impl Rsvp {
             repeat_at: cx.now,
         };
         self.flushes.own.insert(number, flush);
-        self.flush_on(cx);
+        self.advance_flushes(cx);
     }
 
-    /// Answers the first steps for which all earlier multicasts have their sequence numbers.
-    pub(super) fn answer_asks(&mut self, cx: &mut Cx<'_>) {
+    /// Replies to the first-phase requests for which all earlier multicasts have sequence numbers.
+    pub(super) fn reply_to_asks(&mut self, cx: &mut Cx<'_>) {
         if self.flushes.asks.is_empty() {
             return;
         }
@@ -209,9 +214,9 @@ impl Rsvp {
         };
         let ready = remove_if(&mut self.flushes.asks, is_ready);
         for ((caller, number), _) in ready {
-            let sent = Positions { view: self.streams.view(), streams: Self::what_was_sent(cx) };
+            let sent = Positions { view: self.streams.view(), streams: Self::last_seqnos(cx) };
             match caller == cx.local() {
-                true => self.heard_sent(number, caller, &sent, cx),
+                true => self.handle_sent(number, caller, &sent, cx),
                 false => {
                     cx.send_down(FlushPayload { number, step: Step::Sent(sent) }.message(caller))
                 }
@@ -219,19 +224,19 @@ impl Rsvp {
         }
     }
 
-    /// The last sequence number of this member, of the sequencer, and of each member that cannot be
-    /// asked.
-    fn what_was_sent(cx: &Cx<'_>) -> Vec<(Uuid, i64)> {
+    /// Returns the last seqno of this member, of the sequencer, and of each member that does not
+    /// support flush.
+    fn last_seqnos(cx: &Cx<'_>) -> Vec<(Uuid, i64)> {
         let Some(digest) = cx.ask_below(|reply| Query::Digest(reply)) else { return Vec::new() };
         let sequencer = cx.ask_below(|reply| Query::Sequencer(reply)).unwrap_or_default();
-        let told = |(m, _): &(Uuid, _)| {
+        let is_reported = |(m, _): &(Uuid, _)| {
             *m == cx.local() || Some(*m) == sequencer || !capabilities::flushes(*m)
         };
-        digest.iter().filter(told).map(|(m, pair)| (m, pair.received)).collect()
+        digest.iter().filter(is_reported).map(|(m, pair)| (m, pair.received)).collect()
     }
 
-    /// The next step of each flush that is due for one, and the next time.
-    pub(super) fn flush_on(&mut self, cx: &mut Cx<'_>) {
+    /// Ends the expired flushes, sends the requests that are due, and rearms the timer.
+    pub(super) fn advance_flushes(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
         let over = |f: &Flush| f.until.is_some_and(|at| at <= now);
         let expired: Vec<u64> =
@@ -240,23 +245,23 @@ impl Rsvp {
             self.end_flush(number, SyncEnd::TimedOut, cx);
         }
         let local = cx.local();
-        let mut visits = Vec::new();
+        let mut targets = Vec::new();
         for (number, flush) in self.flushes.own.iter_mut().filter(|(_, f)| f.repeat_at <= now) {
             flush.repeat_at = now + REPEAT_AFTER;
-            let (to, step) = match flush.unasked.is_empty() {
-                false => (flush.unasked.clone(), Step::Ask),
+            let (to, step) = match flush.unreplied.is_empty() {
+                false => (flush.unreplied.clone(), Step::Ask),
                 true => (flush.awaited.clone(), Step::Reach(flush.positions())),
             };
             let payload = FlushPayload { number: *number, step };
             for m in to.into_iter().filter(|m| *m != local && capabilities::flushes(*m)) {
                 cx.send_down(payload.message(m));
             }
-            if flush.unasked.is_empty() && flush.awaited.contains(&local) {
-                visits.push((*number, flush.positions()));
+            if flush.unreplied.is_empty() && flush.awaited.contains(&local) {
+                targets.push((*number, flush.positions()));
             }
         }
-        for (number, target) in visits {
-            self.visit(local, number, &target, cx);
+        for (number, target) in targets {
+            self.await_target(local, number, &target, cx);
         }
         let next = self.flushes.own.values().map(|f| match f.until {
             Some(until) => f.repeat_at.min(until),
@@ -267,7 +272,7 @@ impl Rsvp {
         }
     }
 
-    /// A step of `from` arrived.
+    /// Handles a flush or probe step from `from`.
     pub(super) fn flush_step(&mut self, from: Uuid, payload: FlushPayload, cx: &mut Cx<'_>) {
         if !capabilities::flushes(from) || !cx.is_member(from) || from == cx.local() {
             return;
@@ -276,56 +281,57 @@ impl Rsvp {
         match payload.step {
             Step::Ask if self.flushes.asks.contains_key(&(from, number)) => {}
             Step::Ask => insert_bounded(&mut self.flushes.asks, (from, number), Ask::Received),
-            Step::Sent(sent) => self.heard_sent(number, from, &sent, cx),
-            Step::Reach(target) => self.visit(from, number, &target, cx),
+            Step::Sent(sent) => self.handle_sent(number, from, &sent, cx),
+            Step::Reach(target) => self.await_target(from, number, &target, cx),
             Step::Reached(status) => self.reached(number, from, Some(status), cx),
             Step::Probe(position) => self.receive_probe(from, number, &position),
             Step::Missed => self.missed(from, number, cx),
         }
     }
 
-    fn heard_sent(&mut self, number: u64, from: Uuid, sent: &Positions, cx: &mut Cx<'_>) {
+    fn handle_sent(&mut self, number: u64, from: Uuid, sent: &Positions, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.get_mut(&number) else { return };
-        let Some(at) = flush.unasked.iter().position(|m| *m == from) else { return };
-        flush.unasked.remove(at);
+        let Some(at) = flush.unreplied.iter().position(|m| *m == from) else { return };
+        flush.unreplied.remove(at);
         flush.raise(sent);
-        self.asked_all(number, cx);
+        self.start_second_phase(number, cx);
     }
 
-    /// If everybody was asked, the next step follows at once.
-    fn asked_all(&mut self, number: u64, cx: &mut Cx<'_>) {
+    /// Starts the second phase if all members have replied in the first.
+    fn start_second_phase(&mut self, number: u64, cx: &mut Cx<'_>) {
         let now = cx.now;
-        if let Some(flush) = self.flushes.own.get_mut(&number).filter(|f| f.unasked.is_empty()) {
+        if let Some(flush) = self.flushes.own.get_mut(&number).filter(|f| f.unreplied.is_empty()) {
             flush.repeat_at = now;
-            self.flush_on(cx);
+            self.advance_flushes(cx);
         }
     }
 
     /// Starts waiting for `target` on behalf of `caller`, and requests the missing messages. A target
     /// of a later view is ignored; the caller repeats it.
-    fn visit(&mut self, caller: Uuid, number: u64, target: &Positions, cx: &mut Cx<'_>) {
+    fn await_target(&mut self, caller: Uuid, number: u64, target: &Positions, cx: &mut Cx<'_>) {
         let key = (caller, number);
-        if target.view <= self.streams.view() && !self.flushes.visits.contains_key(&key) {
+        if target.view <= self.streams.view() && !self.flushes.targets.contains_key(&key) {
             let pairs = target.streams.iter().filter(|(m, _)| cx.is_member(*m));
             let sent: Digest = pairs
                 .map(|(m, n)| (*m, crate::wire::SeqnoPair { delivered: *n, received: *n }))
                 .collect();
-            let visit = Visit::Receiving(target.streams.clone());
-            insert_bounded(&mut self.flushes.visits, key, (visit, false));
-            cx.raise(Dir::Down, StabilityEvent::SentSoFar(sent));
+            let wait = TargetWait::Receiving(target.streams.clone());
+            insert_bounded(&mut self.flushes.targets, key, (wait, false));
+            cx.raise(Dir::Down, StabilityEvent::HighestSent(sent));
         }
     }
 
-    /// At the end of a turn: answers the second steps whose messages are delivered and consumed.
-    pub(super) fn look_at_visits(&mut self, cx: &mut Cx<'_>) {
-        if self.flushes.visits.is_empty() {
+    /// Replies to the second-phase requests whose messages are delivered and consumed. Runs at the
+    /// end of a turn.
+    pub(super) fn reply_to_targets(&mut self, cx: &mut Cx<'_>) {
+        if self.flushes.targets.is_empty() {
             return;
         }
         let local = cx.local();
-        let inboxes = &mut self.answering.inboxes;
-        let is_done = |(caller, _): &(Uuid, u64), (visit, incomplete): &mut (Visit, bool)| loop {
-            match visit {
-                Visit::Receiving(positions) => {
+        let tracker = &mut self.acks.tracker;
+        let is_done = |(caller, _): &(Uuid, u64), (wait, incomplete): &mut (TargetWait, bool)| loop {
+            match wait {
+                TargetWait::Receiving(positions) => {
                     positions.retain(|(m, n)| match cx.is_member(*m) {
                         true => !is_delivered((*m, true), *n, cx),
                         false => {
@@ -333,20 +339,21 @@ impl Rsvp {
                             false
                         }
                     });
-                    // The caller may be the reader of its own events: its queue is enough.
+                    // The caller may be the task that reads its own events, so it is enough that
+                    // they are queued.
                     if !positions.is_empty() || *caller == local {
                         return positions.is_empty();
                     }
                     // Ordered messages are counted under their authors, not under the sequencer.
-                    *visit = Visit::Consuming(inboxes.end_multicast_stretches());
+                    *wait = TargetWait::Consuming(tracker.end_multicast_segments());
                 }
-                Visit::Consuming(places) => {
-                    places.retain(|(source, place)| !inboxes.is_consumed(*source, *place));
+                TargetWait::Consuming(places) => {
+                    places.retain(|(source, place)| !tracker.is_consumed(*source, *place));
                     return places.is_empty();
                 }
             }
         };
-        let done = remove_if(&mut self.flushes.visits, is_done);
+        let done = remove_if(&mut self.flushes.targets, is_done);
         for ((caller, number), (_, incomplete)) in done {
             let status = Status {
                 incomplete,
@@ -363,7 +370,8 @@ impl Rsvp {
         }
     }
 
-    /// `by` has reached the target. Without a `status`, that is known from stability.
+    /// Records that `by` has reached the target. Without a `status`, this is inferred from
+    /// stability.
     fn reached(&mut self, number: u64, by: Uuid, status: Option<Status>, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.get_mut(&number) else { return };
         let Some(at) = flush.awaited.iter().position(|m| *m == by) else { return };
@@ -377,11 +385,11 @@ impl Rsvp {
         }
     }
 
-    /// Everybody in the view has delivered what `stable` says: that is how members of other toolkits
-    /// are known to have reached something.
+    /// Marks the members that do not support flush as done if `stable`, which every member has
+    /// delivered, covers the target.
     pub(super) fn flush_stable(&mut self, stable: &Digest, cx: &mut Cx<'_>) {
         let mut reached = Vec::new();
-        for (number, flush) in self.flushes.own.iter().filter(|(_, f)| f.unasked.is_empty()) {
+        for (number, flush) in self.flushes.own.iter().filter(|(_, f)| f.unreplied.is_empty()) {
             let covers = |(m, n): (&Uuid, &i64)| stable.get(*m).is_none_or(|p| p.delivered >= *n);
             if flush.target.iter().all(covers) {
                 let others = flush.awaited.iter().filter(|m| !capabilities::flushes(**m));
@@ -393,13 +401,13 @@ impl Rsvp {
         }
     }
 
-    /// Stops waiting for the answers of members that left.
-    pub(super) fn flush_in(&mut self, view: &View, cx: &mut Cx<'_>) {
-        self.flushes.visits.retain(|(caller, _), _| view.contains(*caller));
+    /// Stops waiting for the replies of members that left.
+    pub(super) fn install_flush_view(&mut self, view: &View, cx: &mut Cx<'_>) {
+        self.flushes.targets.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.asks.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.failures_here.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
-        // A member that a merge brings back has skipped what was sent while it was away.
+        // A member that a merge brings back has skipped the messages sent in its absence.
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
         for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
@@ -408,35 +416,35 @@ impl Rsvp {
             flush.left.extend(gone.collect::<Vec<_>>());
             flush.awaited.retain(stays);
             flush.view = flush.view.max(view.id.id);
-            let asked_before = flush.unasked.is_empty();
-            flush.unasked.retain(stays);
+            let asked_before = flush.unreplied.is_empty();
+            flush.unreplied.retain(stays);
             if flush.awaited.is_empty() {
                 self.end_flush(number, SyncEnd::Complete, cx);
             } else if !asked_before {
-                self.asked_all(number, cx);
+                self.start_second_phase(number, cx);
             }
         }
     }
 
-    /// The caller gave up, if `op` is a flush.
+    /// Abandons the flush `op`. Returns false if `op` is not a flush.
     pub(super) fn withdraw_flush(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
         let found = self.flushes.own.iter().find(|(_, f)| f.op == op).map(|(n, _)| *n);
         found.map(|number| self.end_flush(number, SyncEnd::Abandoned, cx)).is_some()
     }
 
-    /// The channel closes.
+    /// Ends all flushes because the channel is closing.
     pub(super) fn close_flushes(&mut self, cx: &mut Cx<'_>) {
         for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
             self.end_flush(number, SyncEnd::Closed, cx);
         }
         self.flushes.asks.clear();
-        self.flushes.visits.clear();
+        self.flushes.targets.clear();
     }
 
     fn end_flush(&mut self, number: u64, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.remove(&number) else { return };
         self.flushes.asks.remove(&(cx.local(), number));
-        self.flushes.visits.remove(&(cx.local(), number));
+        self.flushes.targets.remove(&(cx.local(), number));
         if self.flushes.own.is_empty() {
             cx.disarm(FLUSH);
         }

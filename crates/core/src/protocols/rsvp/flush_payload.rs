@@ -1,5 +1,5 @@
-//! What members tell each other for a flush or a probe. The payload is ours and travels between tagged
-//! members only, under RSVP's own REQ_ONLY header, which nobody else sends with a payload
+//! The payload of flush and probe messages, a wire extension between rgroups members. It is sent
+//! under RSVP's REQ_ONLY header, which JGroups never sends with a payload
 //! (docs/reference/wire-extensions.md).
 
 use crate::wire::header::{RsvpHeader, RsvpKind};
@@ -9,21 +9,22 @@ use crate::wire::{
 use crate::{Message, Uuid, wire};
 use alloc::vec::Vec;
 
-/// The layout, and what follows it.
+/// The version of the payload format, which is its first byte.
 const VERSION: u8 = 1;
-/// An identity and a number.
+/// The size of an entry in bytes: a UUID and a seqno.
 const ENTRY_LEN: usize = 16 + 8;
 
 /// One step of a flush, or of a [probe](super::probes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// What have you multicast so far?
+    /// Requests the member's last multicast seqnos.
     Ask,
-    /// The last multicasts of the answering member, its sequencer, and members that cannot be asked.
+    /// The last seqnos of the replying member, of its sequencer, and of the members that do not
+    /// support flush.
     Sent(Positions),
-    /// Requests an answer once these positions are consumed.
+    /// Requests a reply once these positions are consumed.
     Reach(Positions),
-    /// I have consumed it.
+    /// Reports that the requested positions are consumed.
     Reached(Status),
     /// Asks whether a synchronous multicast that was ordered before this position was missed.
     Probe(Positions),
@@ -40,18 +41,18 @@ pub(super) struct Positions {
     pub(super) streams: Vec<(Uuid, i64)>,
 }
 
-/// What a member has done with the multicasts that it consumed.
+/// The outcome of a member's consumption of multicasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
-    /// How often it has failed to process some since the caller joined its view.
+    /// The number of processing failures since the caller joined the member's view.
     pub(super) failures: u64,
-    /// It discards them because it has chosen not to receive.
+    /// Whether the member discards multicasts because it has chosen not to receive.
     pub(super) not_receiving: bool,
-    /// A sender of the target was removed before all of its messages had arrived.
+    /// Whether a sender in the target was removed before all of its messages had arrived.
     pub(super) incomplete: bool,
 }
 
-/// A step, and the flush that it belongs to, by the number of its caller.
+/// A step, with the number that the caller assigned to its flush or probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FlushPayload {
     pub(super) number: u64,
@@ -59,7 +60,7 @@ pub(super) struct FlushPayload {
 }
 
 impl FlushPayload {
-    /// The message that tells `to`.
+    /// Builds the message that carries this payload to `to`.
     pub(super) fn message(&self, to: Uuid) -> wire::Message {
         let header = RsvpHeader { kind: RsvpKind::RequestOnly, id: 0 };
         let m = wire::Message::unicast(to, Body::bytes(self.to_bytes()))
@@ -73,7 +74,8 @@ impl FlushPayload {
         }
     }
 
-    /// What `m`, which has RSVP's header, says; `None` if it is a mere REQ_ONLY or makes no sense.
+    /// Decodes the payload of a message with an RSVP header. Returns `None` for a plain REQ_ONLY or
+    /// a malformed payload.
     pub(super) fn read(m: &Message) -> Option<Self> {
         Self::from_bytes(m.body.as_bytes()?.clone()).ok()
     }
@@ -152,7 +154,7 @@ mod tests {
 
     /// The vectors of docs/reference/wire-extensions.md.
     #[test]
-    fn the_bytes_are_those_of_the_document() {
+    fn flush_steps_match_the_documented_bytes() {
         let ask = FlushPayload { number: 5, step: Step::Ask };
         assert_eq!(ask.to_bytes()[..], [1, 1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0]);
         let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_and_its_answer_match_the_documented_bytes() {
+    fn probe_and_reply_match_the_documented_bytes() {
         let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
         let probe = [1, 5, 0, 0, 0, 0, 0, 1, 128, 0, 0, 1].into_iter();
         let probe = probe.chain([2u64, 1, 3, 7].into_iter().flat_map(u64::to_be_bytes)).collect();

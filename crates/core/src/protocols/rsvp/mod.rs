@@ -1,19 +1,19 @@
-//! RSVP: synchronous sends (WIRE §20, DECISIONS 5).
+//! RSVP: synchronous sends and flush (`org.jgroups.protocols.RSVP`).
 //!
-//! A synchronous message carries a number; every receiver answers it at the level that the sender
-//! asked for, which travels in the two top bits of the number and means something only between
-//! members of this toolkit. The wait ends when nobody is missing, at the timeout, at the close of
-//! the channel, or when the caller gives it up; the outcome names everybody. Repeating the message
-//! is the business of the reliable layers: REQ_ONLY is never sent.
+//! A synchronous message carries an id, and every receiver acknowledges it at the level that the
+//! sender requested. The level is encoded in the top two bits of the id, and only rgroups members
+//! interpret it. The wait ends when no acknowledgement is missing, at the timeout, when the channel
+//! closes, or when the caller cancels it. The outcome lists every addressee. Retransmission is left
+//! to the reliable layers, so REQ_ONLY is never sent as a reminder.
 //!
-//! [`waiting`] is the sender's half, [`answering`] the receiver's; [`flush`] waits for what everybody
-//! has sent.
+//! `waiting` is the send side and `acks` the receive side. `flush` waits for the multicasts of
+//! all members.
 
-mod answering;
+mod acks;
+mod consumption;
 mod coverage;
 mod flush;
 mod flush_payload;
-mod inbox;
 mod probes;
 mod reports;
 #[cfg(test)]
@@ -28,9 +28,9 @@ use crate::{
     MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec,
     StabilityEvent, SyncLevel, TimerKey, Traffic, Uuid,
 };
+use acks::PendingAcks;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use answering::Answering;
 use core::time::Duration;
 use coverage::Streams;
 use flush::{FLUSH, Flushes};
@@ -39,28 +39,29 @@ use waiting::{Counters, PendingSync, Unadmitted};
 crate::attributes! {
     /// Synchronous sends (`RSVP`).
     pub struct RsvpConfig for "RSVP" {
-        /// How long a message that is flagged RSVP waits for acknowledgements when the call names no
-        /// timeout of its own. Milliseconds, default 10 s.
+        /// Time for which a message flagged `RSVP` waits for acknowledgements if the send has no
+        /// timeout of its own, in milliseconds. Default 10 s.
         timeout: Duration = Duration::from_secs(10),
-        /// How often the reliable layers are told who has not acknowledged yet. Milliseconds,
-        /// default 2 s.
+        /// Interval at which missing acknowledgements are reported to the reliable layers for
+        /// retransmission, in milliseconds. Default 2 s.
         resend_interval: Duration = Duration::from_secs(2),
-        /// Whether a message of a sender that names no level is acknowledged when the application
-        /// has consumed it, else when it arrives here in order. Default true.
+        /// Applies to messages whose sender specifies no level. If true, they are acknowledged once
+        /// the application has consumed them; otherwise once they have arrived in order. Default
+        /// true.
         ack_on_delivery: bool = true,
     }
 }
 
-/// Ids have 14 bits. An id is in use until every addressee has answered or left, even after a timeout.
-/// With half of the ids in use, further sends wait.
+/// Ids have 14 bits. An id is in use until every addressee has responded or left, even after a
+/// timeout. With half of the ids in use, further sends wait.
 const ID_MASK: u16 = 0x3fff;
 pub(crate) const MAX_OUTSTANDING: usize = 0x2000;
 
 const REMIND: TimerKey = TimerKey(u64::MAX);
-/// Senders are told what is here and waits for the application.
-const HOLDING: TimerKey = TimerKey(u64::MAX - 2);
+/// Timer for notifying senders of messages that have arrived and wait for the application.
+const ARRIVAL_NOTICE: TimerKey = TimerKey(u64::MAX - 2);
 
-/// Synchronous sends.
+/// The RSVP layer.
 #[derive(Debug)]
 pub struct Rsvp {
     config: RsvpConfig,
@@ -69,25 +70,25 @@ pub struct Rsvp {
     /// Messages that flow control has not admitted yet, by the key of their token.
     unadmitted: BTreeMap<u64, Unadmitted>,
     next_key: u64,
-    /// Members of other toolkits that have RSVP, as they have acknowledged something.
-    answerers: BTreeSet<Uuid>,
-    /// How many acknowledgements a JGroups member may still send for a wire id that was released
-    /// without its answer. They belong to earlier sends, so they are ignored.
+    /// JGroups members that have acknowledged a message, and so are known to run RSVP.
+    known_responders: BTreeSet<Uuid>,
+    /// The number of acknowledgements that a JGroups member may still send for a wire id that was
+    /// released without its response. They belong to earlier sends, so they are ignored.
     late_acks: BTreeMap<(Uuid, i16), u64>,
-    /// That a member may have none was said.
+    /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
     /// Members whose failure no caller has seen. The next outcome reports it.
     unreported_failures: BTreeSet<Uuid>,
     reports: reports::Reports,
     streams: Streams,
-    answering: Answering,
+    acks: PendingAcks,
     flushes: Flushes,
     probes: Vec<probes::Probe>,
     counters: Counters,
 }
 
 impl Rsvp {
-    /// With this configuration.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: RsvpConfig) -> Self {
         Self {
@@ -96,13 +97,13 @@ impl Rsvp {
             syncs: BTreeMap::new(),
             unadmitted: BTreeMap::new(),
             next_key: 0,
-            answerers: BTreeSet::new(),
+            known_responders: BTreeSet::new(),
             late_acks: BTreeMap::new(),
             warned: false,
             unreported_failures: BTreeSet::new(),
             reports: reports::Reports::default(),
             streams: Streams::default(),
-            answering: Answering::default(),
+            acks: PendingAcks::default(),
             flushes: Flushes::default(),
             probes: Vec::new(),
             counters: Counters::default(),
@@ -121,7 +122,7 @@ impl Protocol for Rsvp {
                 events: true,
                 consumed: true,
                 end_turn: true,
-                patient_timers: true,
+                deferrable_timers: true,
                 ..Interests::default()
             },
             provides: &[Facility::SyncSends],
@@ -144,14 +145,14 @@ impl Protocol for Rsvp {
         }
     }
 
-    fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+    fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         let Some(Unadmitted { id, copy_for, caller }) = self.unadmitted.remove(&key) else {
             return;
         };
         if let Some(caller) = caller {
-            cx.resolve(caller, how.clone());
+            cx.resolve(caller, result.clone());
         }
-        if let Err(why) = how {
+        if let Err(why) = result {
             return self.refused(id, copy_for, why, cx);
         }
         let Some(sync) = self.syncs.get_mut(&id) else { return };
@@ -163,8 +164,8 @@ impl Protocol for Rsvp {
         self.finish_if_complete(id, cx);
     }
 
-    fn run_down(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        // Nobody waits for a message of a row.
+    fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        // A run contains no synchronous messages.
         RunFlow::Pass
     }
 
@@ -172,10 +173,10 @@ impl Protocol for Rsvp {
         self.receive(batch, cx);
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        match self.answering.inboxes.enter_run((row.src, true), row.len()) {
+    fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        match self.acks.tracker.enter_run((run.src, true), run.len()) {
             Some(place) => {
-                row.account.place = place;
+                run.account.place = place;
                 RunFlow::Pass
             }
             None => RunFlow::Split,
@@ -188,7 +189,7 @@ impl Protocol for Rsvp {
                 self.streams.install(view);
                 self.forget_leavers(view);
                 self.install(view, cx);
-                self.flush_in(view, cx);
+                self.install_flush_view(view, cx);
             }
             (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => {
                 self.flush_stable(stable, cx)
@@ -213,7 +214,7 @@ impl Protocol for Rsvp {
                 self.arrived(*from, *id, cx)
             }
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => self.covered(*id, *by, cx),
-            // The calls of the application are withdrawn one by one after this event.
+            // The application's operations are withdrawn individually after this event.
             (Dir::Down, Event::Membership(MembershipEvent::Closing)) => self.close_flushes(cx),
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.disconnect(cx);
@@ -234,38 +235,38 @@ impl Protocol for Rsvp {
             return self.repeat(cx);
         }
         if key == FLUSH {
-            return self.flush_on(cx);
+            return self.advance_flushes(cx);
         }
-        if key == HOLDING {
-            return self.say_what_is_here(cx);
+        if key == ARRIVAL_NOTICE {
+            return self.send_arrival_notices(cx);
         }
         let id = key.0 as u16;
-        // One that is not admitted is withdrawn by the entry layer, whose answer is "not sent".
+        // If the message is not admitted yet, the admission layer withdraws it as "not sent".
         if self.syncs.get(&id).is_some_and(|s| s.admitted || s.op.is_none()) {
             self.finish(id, SyncEnd::TimedOut, cx);
         }
     }
 
-    fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        self.consumed(what, cx);
+    fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+        self.consumed(consumed, cx);
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        // A member that has left has no view, so every sender would look like one that is gone.
+        // A member that has left has no view, so every sender would appear to have departed.
         if cx.group().view.is_none() {
             return;
         }
-        self.answer_what_is_in_order(cx);
-        self.answer_probes(cx);
-        self.answer_asks(cx);
-        self.look_at_visits(cx);
+        self.acknowledge_ready(cx);
+        self.reply_to_probes(cx);
+        self.reply_to_asks(cx);
+        self.reply_to_targets(cx);
     }
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::Syncs(reply) => reply.send(self.syncs.len() as u64),
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
-            // No id is free: everything waits, so that the order is kept.
+            // No id is free. All messages wait, to preserve their order.
             Query::SendCapacity { reply, .. } if self.syncs.len() >= MAX_OUTSTANDING => {
                 reply.send(SendCapacity {
                     limited_by: self.missing_longest(),
@@ -279,13 +280,13 @@ impl Protocol for Rsvp {
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("pending_rsvp_requests", self.syncs.len() as u64);
         self.counters.inspect(out);
-        self.answering.inspect(out);
+        self.acks.inspect(out);
         self.flushes.inspect(out);
     }
 }
 
-/// The level in the two top bits of an id: 1 to 3; in an answer 0 says that the application could
-/// not handle the message.
+/// Encodes the level as 1 to 3 in the top two bits of an id. In a response, 0 means that the
+/// application failed to handle the message.
 fn with_level(id: u16, level: SyncLevel) -> i16 {
     let bits = match level {
         SyncLevel::OnReceive => 1,
@@ -295,7 +296,7 @@ fn with_level(id: u16, level: SyncLevel) -> i16 {
     (bits << 14 | id) as i16
 }
 
-/// The id without a level.
+/// Clears the level bits of an id.
 fn without_level(wire_id: i16) -> i16 {
     (wire_id as u16 & ID_MASK) as i16
 }

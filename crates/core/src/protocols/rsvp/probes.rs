@@ -2,7 +2,7 @@
 //!
 //! When the sequencer is replaced, members can disagree on the end of its stream. A member can also
 //! skip messages at a merge that their sender never installs. In both cases the member stays in the
-//! sender's view and never answers, so the sender probes it (docs/reference/wire-extensions.md).
+//! sender's view and never responds, so the sender probes it (docs/reference/wire-extensions.md).
 
 use super::coverage::Coverage;
 use super::flush_payload::{FlushPayload, Positions, Step};
@@ -11,7 +11,7 @@ use crate::stack::queued::{Filter, Path, Paths};
 use crate::types::capabilities;
 use crate::{Cx, Message, Uuid};
 
-/// A synchronous multicast, as far as probes need to know it.
+/// The details of a synchronous multicast that probes need.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SyncMulticast {
     /// See [`Message::serial`].
@@ -26,12 +26,14 @@ impl SyncMulticast {
         msg.is_multicast().then(|| Self { serial: msg.serial, view, path: Path::of(msg, true, cx) })
     }
 
-    /// Identifies a probe. The serial number distinguishes sends that reuse an id.
+    /// Returns the number that identifies a probe. The serial number distinguishes sends that reuse
+    /// an id.
     pub(super) fn probe_number(self, wire_id: i16) -> u64 {
         self.serial << 16 | u64::from(wire_id as u16)
     }
 
-    /// Whether it has no sequence number yet, or may still be forwarded to a sequencer.
+    /// Returns whether the message has no sequence number yet, or may still be forwarded to a
+    /// sequencer.
     fn is_queued(self, cx: &Cx<'_>) -> bool {
         let paths = Paths::Only(self.path);
         Filter { dest: None, before: self.serial + 1, paths, accepted_only: false }
@@ -44,7 +46,7 @@ impl SyncMulticast {
 pub(super) struct Probe {
     from: Uuid,
     number: u64,
-    /// A position in the message's stream that follows it.
+    /// A position after the probed message in its stream.
     position: Coverage,
 }
 
@@ -82,13 +84,13 @@ impl Rsvp {
         }
     }
 
-    /// At the end of a turn: answers the probes whose message can no longer arrive and is not waiting
-    /// for its acknowledgement. The other probes are dropped; their senders repeat them.
-    pub(super) fn answer_probes(&mut self, cx: &mut Cx<'_>) {
+    /// Replies to the probes whose message can no longer arrive and has no pending acknowledgement.
+    /// The other probes are dropped; their senders repeat them. Runs at the end of a turn.
+    pub(super) fn reply_to_probes(&mut self, cx: &mut Cx<'_>) {
         for Probe { from, number, position } in core::mem::take(&mut self.probes) {
             let source = (from, true);
             if !self.streams.has_delivered(source, &position, cx)
-                || self.answering.owes(source, number as i16)
+                || self.acks.owes(source, number as i16)
             {
                 continue;
             }

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 /// The number of outcomes with failures that are remembered.
 const CAPACITY: usize = 1024;
 
-/// The kind of call that reported a failure. Sends and flushes report independently.
+/// The kind of operation that reported a failure. Sends and flushes report independently.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Reporter {
     Send,

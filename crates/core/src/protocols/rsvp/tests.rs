@@ -1,4 +1,4 @@
-//! How synchronous sends end.
+//! Tests of how synchronous sends complete.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
@@ -31,17 +31,17 @@ fn cast() -> wire::Message {
 }
 
 #[test]
-fn a_send_ends_when_everybody_has_it() {
+fn send_completes_when_all_members_acknowledge() {
     let mut c = cluster(3);
     let op = send(&mut c, cast(), sync(SyncLevel::OnContiguous));
     assert_eq!(c.result(0, op), None);
     c.step();
-    let o = c.outcome(0, op).expect("it has ended");
+    let o = c.outcome(0, op).expect("the send has completed");
     assert_eq!((o.end, o.acknowledged.len()), (SyncEnd::Complete, 3));
 }
 
 #[test]
-fn at_delivery_the_application_of_every_receiver_must_have_consumed_it() {
+fn on_deliver_waits_for_consumption_by_all_receivers() {
     let mut c = cluster(3);
     c.consuming[2] = false;
     let early = send(&mut c, cast(), sync(SyncLevel::OnContiguous));
@@ -55,7 +55,7 @@ fn at_delivery_the_application_of_every_receiver_must_have_consumed_it() {
 }
 
 #[test]
-fn the_sender_counts_when_its_copy_is_queued() {
+fn sender_acknowledges_when_loopback_is_queued() {
     let mut c = cluster(2);
     c.consuming[0] = false;
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
@@ -64,7 +64,7 @@ fn the_sender_counts_when_its_copy_is_queued() {
 }
 
 #[test]
-fn a_sender_that_names_itself_waits_for_its_own_consumption() {
+fn sender_in_subset_waits_for_its_own_consumption() {
     let mut c = cluster(2);
     c.consuming[0] = false;
     let me = c.id(0);
@@ -78,16 +78,16 @@ fn a_sender_that_names_itself_waits_for_its_own_consumption() {
 }
 
 #[test]
-fn the_timeout_names_who_is_missing() {
+fn timeout_lists_missing_members() {
     let mut c = cluster(3);
     c.consuming[2] = false;
     let short = send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
     let short = send(&mut c, cast(), short);
     let long = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.run(SECOND);
-    let o = c.outcome(0, short).expect("it has ended");
+    let o = c.outcome(0, short).expect("the send has completed");
     assert_eq!((o.end, &o.missing[..]), (SyncEnd::TimedOut, &[c.id(2)][..]));
-    assert_eq!(c.result(0, long), None, "another call is not affected");
+    assert_eq!(c.result(0, long), None, "another send is not affected");
 }
 
 #[test]
@@ -103,7 +103,8 @@ fn without_timeout_the_wait_outlasts_a_frozen_member() {
     assert_eq!(c.outcome(0, op).map(|o| o.end), Some(SyncEnd::Complete));
 }
 
-/// Who is sent the message again, in ten seconds in which C reads nothing.
+/// Returns the targets of retransmissions during ten seconds in which the third member consumes
+/// nothing.
 fn repeated(lost: bool) -> Vec<Uuid> {
     let mut c = cluster(3);
     c.consuming[2] = false;
@@ -121,7 +122,7 @@ fn repeated(lost: bool) -> Vec<Uuid> {
 }
 
 #[test]
-fn a_message_is_repeated_to_who_lacks_it_and_not_to_who_does_not_read_it() {
+fn retransmits_lost_but_not_unconsumed_messages() {
     assert_eq!(repeated(false), []);
     assert_eq!(repeated(true), [tagged(3); 5]);
 }
@@ -134,7 +135,7 @@ fn a_member_that_leaves_is_no_longer_awaited() {
     c.step();
     c.install(&[0, 1]);
     c.step();
-    let o = c.outcome(0, op).expect("it has ended");
+    let o = c.outcome(0, op).expect("the send has completed");
     assert_eq!((o.end, &o.left[..]), (SyncEnd::Complete, &[c.id(2)][..]));
 }
 
@@ -150,19 +151,19 @@ fn a_member_that_a_merge_brings_back_is_no_longer_awaited() {
     let merged = View { subgroups: [ours, theirs].into(), ..View::new(9, ids[0], ids) };
     c.members[0].install(Arc::new(merged));
     c.step();
-    let o = c.outcome(0, op).expect("it has ended");
+    let o = c.outcome(0, op).expect("the send has completed");
     assert_eq!((o.end, &o.left[..]), (SyncEnd::Complete, &[ids[2]][..]));
 }
 
 #[test]
-fn leaving_ends_the_wait_and_names_who_is_missing() {
+fn leave_ends_the_wait_and_lists_missing_members() {
     let mut c = cluster(2);
     c.consuming[1] = false;
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.step();
     c.members[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     c.step();
-    let o = c.outcome(0, op).expect("it has ended");
+    let o = c.outcome(0, op).expect("the send has completed");
     assert_eq!((o.end, &o.missing[..]), (SyncEnd::Closed, &[c.id(1)][..]));
 }
 
@@ -177,7 +178,7 @@ fn a_unicast_waits_for_its_receiver_and_a_subset_for_its_members() {
     let two = send(&mut c, cast(), s);
     c.step();
     assert_eq!(c.outcome(0, one).map(|o| o.acknowledged.clone()), Some([b].into()));
-    let mut acknowledged = c.outcome(0, two).expect("it has ended").acknowledged.clone();
+    let mut acknowledged = c.outcome(0, two).expect("the send has completed").acknowledged.clone();
     acknowledged.sort_unstable();
     assert_eq!(acknowledged, [b, d]);
     assert!(c.delivered[2].is_empty(), "others do not get it");
@@ -198,8 +199,8 @@ fn a_send_that_was_never_admitted_is_reported_as_not_sent() {
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
 }
 
-/// An attempt at B and C with 500 bytes, where B has no credit left and C has.
-fn attempt_at_two() -> (Cluster, OpId) {
+/// Tries to send 500 bytes to members 1 and 2, of which only member 2 has credit left.
+fn try_send_to_subset() -> (Cluster, OpId) {
     let config =
         UfcConfig { max_credits: crate::types::attributes::ByteSize(1000), ..<_>::default() };
     let mut c = Cluster::new(3, &MfcConfig::default(), &config, 60_000);
@@ -215,15 +216,15 @@ fn attempt_at_two() -> (Cluster, OpId) {
 }
 
 #[test]
-fn an_attempt_at_a_subset_is_refused_whole_by_who_has_no_credit() {
-    let (c, op) = attempt_at_two();
+fn try_send_to_subset_fails_if_any_member_lacks_credit() {
+    let (c, op) = try_send_to_subset();
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::WouldBlock { by: [c.id(1)].into() }));
-    assert!(c.delivered[2].is_empty(), "nobody gets a part of it");
+    assert!(c.delivered[2].is_empty(), "no copy is sent");
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
 }
 
 #[test]
-fn giving_up_after_admission_ends_only_the_wait() {
+fn cancel_after_admission_ends_only_the_wait() {
     let mut c = cluster(2);
     c.consuming[1] = false;
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
@@ -253,21 +254,21 @@ fn a_foreign_id_is_echoed_whole() {
         .with_flags(Flags::RSVP)
         .with_header(ProtId::RSVP, Header::Rsvp(header));
     s.arrive(2, m);
-    assert!(s.sent().is_empty(), "Java's default is at delivery");
-    for ev in s.told() {
+    assert!(s.sent().is_empty(), "JGroups acknowledges on delivery by default");
+    for ev in s.app_events() {
         if let crate::AppEvent::Deliver(MessageBatch::List(d)) = ev {
             s.stack.submit(s.now, crate::Command::Consumed(d.consumed()));
         }
     }
-    let answers = s.sent();
-    assert_eq!(answers.len(), 1);
+    let responses = s.sent();
+    assert_eq!(responses.len(), 1);
     let expected = RsvpHeader { kind: RsvpKind::Response, id: -1 };
-    assert_eq!(answers[0].headers.get(ProtId::RSVP), Some(&Header::Rsvp(expected)));
-    assert_eq!(answers[0].dest.as_ref().and_then(Address::uuid), Some(id(2)));
+    assert_eq!(responses[0].headers.get(ProtId::RSVP), Some(&Header::Rsvp(expected)));
+    assert_eq!(responses[0].dest.as_ref().and_then(Address::uuid), Some(id(2)));
 }
 
 #[test]
-fn an_acknowledgement_of_another_id_or_stranger_completes_nothing() {
+fn ack_with_wrong_id_or_from_non_member_is_ignored() {
     let mut c = cluster(2);
     c.consuming[1] = false;
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
@@ -293,7 +294,7 @@ fn an_acknowledgement_of_another_id_or_stranger_completes_nothing() {
 }
 
 #[test]
-fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
+fn sends_wait_when_half_of_the_ids_are_in_use() {
     let mut c = cluster(2);
     c.lose = Box::new(|_, _, m| m.has(Flags::RSVP) && m.headers.get(ProtId::RSVP).is_some());
     let s = || send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
@@ -313,7 +314,7 @@ fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
 }
 
 #[test]
-fn a_late_acknowledgement_does_not_complete_a_send_that_could_reuse_its_id() {
+fn late_ack_does_not_complete_a_later_send() {
     for cancel in [false, true] {
         let mut c = cluster(2);
         c.consuming[1] = false;
@@ -341,7 +342,7 @@ fn a_late_acknowledgement_does_not_complete_a_send_that_could_reuse_its_id() {
     }
 }
 
-/// Member `i` consumes its oldest unread delivery with this disposition.
+/// Makes member `i` consume its oldest unread delivery with this disposition.
 fn consume_as(c: &mut Cluster, i: usize, disposition: crate::Disposition) {
     let consumed = c.unread[i].remove(0).consumed();
     let consumed = consumed.into_iter().map(|one| Consumed { disposition, ..one }).collect();
@@ -356,12 +357,12 @@ fn a_member_that_does_not_receive_is_listed_as_such() {
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.step();
     consume_as(&mut c, 1, crate::Disposition::NotReceiving);
-    let o = c.outcome(0, op).expect("it has ended");
+    let o = c.outcome(0, op).expect("the send has completed");
     assert_eq!((&o.acknowledged[..], &o.not_receiving[..]), (&[c.id(0)][..], &[c.id(1)][..]));
 }
 
 #[test]
-fn a_failure_that_comes_after_the_timeout_is_reported_by_the_next_send() {
+fn failure_after_timeout_is_reported_by_next_send() {
     let mut c = cluster(2);
     c.consuming[1] = false;
     send(
@@ -392,7 +393,7 @@ fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
 }
 
 #[test]
-fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its_id() {
+fn late_jgroups_ack_does_not_complete_reused_id() {
     let ids = [tagged(1), id(2)].into();
     let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
     c.consuming[1] = false;
@@ -408,7 +409,7 @@ fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its
         send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
     c.run(SECOND);
-    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "it may have no RSVP");
+    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "the peer may not run RSVP");
     for _ in 0..ID_MASK {
         let own = wire::Message::unicast(c.id(0), Body::Empty);
         send(&mut c, own, sync(SyncLevel::OnReceive));
@@ -441,11 +442,11 @@ fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     }
     c.run(SECOND);
     c.lose = Box::new(|_, _, _| false);
-    // The answer to a probe; the serial number of the first message is 0 or 1.
+    // The response to a probe. The serial number of the first message is 0 or 1.
     for serial in 0..2 {
         let number = serial << 16 | u64::from(with_level(0, SyncLevel::OnDeliver) as u16);
-        let answer = flush_payload::FlushPayload { number, step: flush_payload::Step::Missed };
-        c.send(1, answer.message(c.id(0)));
+        let response = flush_payload::FlushPayload { number, step: flush_payload::Step::Missed };
+        c.send(1, response.message(c.id(0)));
     }
     c.step();
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
@@ -455,7 +456,7 @@ fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
 }
 
 #[test]
-fn a_message_that_was_reported_as_missing_does_not_fail_a_later_send() {
+fn message_reported_missing_does_not_fail_later_send() {
     assert_eq!(acknowledgements_after_a_missed_message(false), Some(2));
 }
 

@@ -1,4 +1,4 @@
-//! The sender's half: who is waited for, and how the wait ends.
+//! The send side of RSVP: tracks the missing acknowledgements and completes the send.
 
 use super::probes::SyncMulticast;
 use super::reports::Reporter;
@@ -16,36 +16,39 @@ use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 use core::mem;
 
-/// A synchronous send that is not over.
+/// A synchronous send whose id is still in use.
 #[derive(Debug)]
 pub(super) struct PendingSync {
-    /// Who waits; `None`: nobody, only the id is in use (RSVP_NB).
+    /// The caller's token. `None` if no caller waits and only the id is reserved (`RSVP_NB`).
     token: Option<SendToken>,
     pub(super) op: Option<OpId>,
-    /// The id with the level, as it travels.
+    /// The id including the level bits, as sent.
     wire_id: i16,
     level: SyncLevel,
     pub(super) until: Option<Time>,
-    /// When those that are missing are sent the message again.
+    /// When the message is next retransmitted to the awaited members.
     repeat_at: Time,
     pub(super) awaited: Vec<Uuid>,
-    /// Of those, who said that the message is there and waits for the application.
-    have_it: Vec<Uuid>,
+    /// The awaited members that reported that the message has arrived and waits for the
+    /// application.
+    received_by: Vec<Uuid>,
     acknowledged: Vec<Uuid>,
     by_stability: Vec<Uuid>,
     failed: Vec<Uuid>,
     not_receiving: Vec<Uuid>,
     left: Vec<Uuid>,
-    /// Copies that flow control has not admitted yet.
+    /// The number of copies that flow control has not admitted yet.
     pub(super) unadmitted: u32,
-    /// At least one was admitted: from then on it is being sent, whatever the caller does.
+    /// Whether at least one copy was admitted. From then on the message cannot be withdrawn.
     pub(super) admitted: bool,
-    /// This member is named in `to`: its own consumption is awaited, not only its copy.
+    /// Whether this member is an explicit addressee. Its consumption is then awaited, not just the
+    /// loopback.
     names_self: bool,
     pub(super) multicast: Option<SyncMulticast>,
     /// The view whose members a multicast addresses. This layer may not have been notified of it yet.
     view: Option<ViewId>,
-    /// The wait has ended. The entry only reserves the id until the awaited members have answered.
+    /// Whether the wait has ended. The entry then only reserves the id until the awaited members
+    /// respond.
     expired: bool,
     /// Whether the caller has received an outcome, which lists the awaited members as missing.
     reported: bool,
@@ -57,11 +60,11 @@ pub(super) struct Unadmitted {
     pub(super) id: u16,
     /// The addressee, if this is one copy of a message to a subset.
     pub(super) copy_for: Option<Uuid>,
-    /// The call that waits only for the admission (`RSVP_NB`).
+    /// The token of an operation that waits only for admission (`RSVP_NB`).
     pub(super) caller: Option<SendToken>,
 }
 
-/// What became of synchronous sends.
+/// Metrics of synchronous sends.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     begun: u64,
@@ -71,9 +74,9 @@ pub(super) struct Counters {
     abandoned: u64,
     repeats: u64,
     acks_received: u64,
-    /// Of these, copies, late ones, and those for no message of ours.
+    /// The received acknowledgements that were duplicates, late, or for an unknown message.
     acks_ignored: u64,
-    failures_told: u64,
+    failures_reported: u64,
 }
 
 impl Counters {
@@ -95,12 +98,12 @@ impl Counters {
         out("sync_repeats", self.repeats);
         out("acks_received", self.acks_received);
         out("acks_ignored", self.acks_ignored);
-        out("failures_told", self.failures_told);
+        out("failures_told", self.failures_reported);
     }
 }
 
 impl PendingSync {
-    /// Flow control let it pass: who is missing at `repeat_at` is sent it again.
+    /// Records that flow control admitted the message, and schedules its first retransmission.
     pub(super) fn admitted(&mut self, repeat_at: Time) {
         if !self.admitted {
             (self.admitted, self.repeat_at) = (true, repeat_at);
@@ -109,7 +112,8 @@ impl PendingSync {
 }
 
 impl Rsvp {
-    /// What a message without a request of its own asks for by its flags.
+    /// Returns the request that the flags `RSVP` and `RSVP_NB` imply, for a message without an
+    /// explicit one.
     pub(super) fn flagged(&self, msg: &Message, now: Time) -> Option<SyncRequest> {
         let level = self.default_level();
         let until = Some(now + self.config.timeout);
@@ -139,15 +143,15 @@ impl Rsvp {
         };
         awaited.sort_unstable();
         awaited.dedup();
-        // Of those that it names, some may have left while it waited above.
+        // Some addressees may have left while the message was queued above.
         let left = awaited.extract_if(.., |m| subset.is_some() && !cx.is_member(*m)).collect();
         if subset.is_some() && msg.hints.contains(Hints::DONT_BLOCK) {
-            let by = without_room(&awaited, msg, cx);
+            let by = blocked_members(&awaited, msg, cx);
             if !by.is_empty() {
                 cx.discard(msg, SendRefusal::WouldBlock { by });
                 return Flow::Stop;
             }
-            // A copy that was refused after others left would never be acknowledged.
+            // A copy that was refused after others were sent would never be acknowledged.
             msg.hints -= Hints::DONT_BLOCK;
         }
         let Some(id) = self.free_id() else {
@@ -175,7 +179,7 @@ impl Rsvp {
                 multicast,
                 view: multicast.and(cx.group().view.as_ref()).map(|view| view.id),
                 awaited: awaited.clone(),
-                have_it: Vec::new(),
+                received_by: Vec::new(),
                 acknowledged: Vec::new(),
                 by_stability: Vec::new(),
                 failed: Vec::new(),
@@ -190,7 +194,7 @@ impl Rsvp {
         if let Some(at) = request.until {
             cx.arm(TimerKey(u64::from(id)), at);
         }
-        self.warn_of_others(id, cx);
+        self.warn_if_rsvp_unknown(id, cx);
         if cx.armed(REMIND).is_none() {
             cx.arm(REMIND, cx.now + self.config.resend_interval);
         }
@@ -220,7 +224,7 @@ impl Rsvp {
         Flow::Stop
     }
 
-    /// Returns the token that tells this layer whether the message was admitted.
+    /// Returns a token that reports to this layer whether the message was admitted.
     fn track(&mut self, message: Unadmitted, op: Option<OpId>, cx: &mut Cx<'_>) -> SendToken {
         let key = self.next_key;
         self.next_key += 1;
@@ -245,11 +249,11 @@ impl Rsvp {
         oldest.map(|s| s.awaited.clone()).unwrap_or_default()
     }
 
-    /// Handles an answer of `by`; docs/reference/wire-extensions.md lists what its level bits mean.
+    /// Handles a response from `by`. docs/reference/wire-extensions.md defines its level bits.
     pub(super) fn acknowledged(&mut self, by: Uuid, wire_id: i16, cx: &mut Cx<'_>) {
         let failed = level_of(wire_id).is_none();
         if !capabilities::is_rgroups(by) {
-            self.answerers.insert(by);
+            self.known_responders.insert(by);
         }
         if let Entry::Occupied(mut late) = self.late_acks.entry((by, wire_id)) {
             *late.get_mut() -= 1;
@@ -264,28 +268,28 @@ impl Rsvp {
         let received =
             level_of(wire_id) == Some(SyncLevel::OnReceive) && capabilities::is_rgroups(by);
         if let Some(sync) = self.syncs.get_mut(&id).filter(|s| received && s.wire_id != wire_id)
-            && !sync.have_it.contains(&by)
+            && !sync.received_by.contains(&by)
         {
-            return sync.have_it.push(by);
+            return sync.received_by.push(by);
         }
-        let says_more = by == cx.local() || capabilities::is_rgroups(by);
-        let ours = |s: &&mut PendingSync| {
-            s.wire_id == wire_id || (says_more && !received && s.level == SyncLevel::OnDeliver)
+        let has_levels = by == cx.local() || capabilities::is_rgroups(by);
+        let matches_send = |s: &&mut PendingSync| {
+            s.wire_id == wire_id || (has_levels && !received && s.level == SyncLevel::OnDeliver)
         };
         self.counters.acks_received += 1;
-        let awaited = self.syncs.get_mut(&id).filter(ours).and_then(|sync| {
+        let awaited = self.syncs.get_mut(&id).filter(matches_send).and_then(|sync| {
             let at = sync.awaited.iter().position(|m| *m == by)?;
             Some((sync, at))
         });
         let Some((sync, at)) = awaited else {
             self.counters.acks_ignored += 1;
-            if failed && says_more {
+            if failed && has_levels {
                 self.unreported_failures.insert(by);
             }
             return;
         };
         sync.awaited.remove(at);
-        self.counters.failures_told += u64::from(failed);
+        self.counters.failures_reported += u64::from(failed);
         let failed_earlier = sync.token.is_some()
             && sync.level == SyncLevel::OnDeliver
             && self.unreported_failures.remove(&by);
@@ -302,8 +306,8 @@ impl Rsvp {
         self.finish_if_complete(id, cx);
     }
 
-    /// Handles the answer to a probe. It follows any acknowledgement of `by`, so a member that is
-    /// still awaited has missed the message.
+    /// Handles the response to a probe. It follows any acknowledgement from `by`, so a member that
+    /// is still awaited has missed the message.
     pub(super) fn missed(&mut self, by: Uuid, probe: u64, cx: &mut Cx<'_>) {
         let id = probe as u16 & ID_MASK;
         let probed =
@@ -314,20 +318,21 @@ impl Rsvp {
         if sync.token.is_none() && !sync.reported {
             self.unreported_failures.insert(by);
         }
-        self.counters.failures_told += 1;
+        self.counters.failures_reported += 1;
         self.finish_if_complete(id, cx);
     }
 
-    /// The reliable layer knows that the message of this id, and all before it, arrived: at `by`, or
-    /// everywhere. That stands in for members of other toolkits, which may have no RSVP.
+    /// Handles the reliable layer's report that this message and all earlier ones have arrived at
+    /// `by`, or at all members if `None`. The report replaces the acknowledgement of JGroups
+    /// members, which may not run RSVP.
     pub(super) fn covered(&mut self, wire_id: i16, by: Option<Uuid>, cx: &mut Cx<'_>) {
         let id = wire_id as u16 & ID_MASK;
         let Some(sync) = self.syncs.get_mut(&id).filter(|s| s.wire_id == wire_id) else { return };
         if sync.level == SyncLevel::OnDeliver {
             return;
         }
-        let stands_in = |m: &Uuid| !capabilities::is_rgroups(*m) && by.is_none_or(|by| by == *m);
-        let covered: Vec<Uuid> = sync.awaited.iter().copied().filter(stands_in).collect();
+        let is_covered = |m: &Uuid| !capabilities::is_rgroups(*m) && by.is_none_or(|by| by == *m);
+        let covered: Vec<Uuid> = sync.awaited.iter().copied().filter(is_covered).collect();
         sync.awaited.retain(|m| !covered.contains(m));
         sync.acknowledged.extend(&covered);
         sync.by_stability.extend(&covered);
@@ -337,36 +342,36 @@ impl Rsvp {
         self.finish_if_complete(id, cx);
     }
 
-    /// Once, before the first wait for a member that may not answer at all.
-    fn warn_of_others(&mut self, id: u16, cx: &mut Cx<'_>) {
+    /// Emits `MayHaveNoRsvp` once, before the first wait for a member that may never respond.
+    fn warn_if_rsvp_unknown(&mut self, id: u16, cx: &mut Cx<'_>) {
         let Some(sync) = self.syncs.get(&id).filter(|_| !self.warned) else { return };
-        let silent = |m: &&Uuid| !capabilities::is_rgroups(**m) && !self.answerers.contains(*m);
+        let silent =
+            |m: &&Uuid| !capabilities::is_rgroups(**m) && !self.known_responders.contains(*m);
         if let Some(member) = sync.awaited.iter().find(silent).copied() {
             self.warned = true;
             cx.notify_app(AppEvent::MayHaveNoRsvp { member });
         }
     }
 
-    /// What ours at this id waits for in this member itself.
+    /// Returns the level at which this member acknowledges its own message.
     pub(super) fn level_of_own(&self, wire_id: i16) -> SyncLevel {
         match self.syncs.get(&(wire_id as u16 & ID_MASK)) {
             Some(s) if s.names_self => s.level,
-            // The copy is in the own event queue.
+            // It is enough that the loopback message is in the event queue.
             Some(_) | None => SyncLevel::OnReceive,
         }
     }
 
-    /// Messages that were not acknowledged for a while go out again to those that are missing and
-    /// have not said that they have them.
+    /// Retransmits overdue messages to the awaited members that have not reported their arrival.
     pub(super) fn repeat(&mut self, cx: &mut Cx<'_>) {
         let interval = self.config.resend_interval;
-        // Those that are due soon are repeated as well: a few firings in each interval for all.
+        // Include those that are due soon, so that the timer fires only a few times per interval.
         let due = cx.now + interval / 8;
         let mut missing = Vec::new();
         let mut again = Vec::new();
         for sync in self.syncs.values_mut().filter(|s| s.repeat_at <= due) {
             sync.repeat_at = cx.now + interval;
-            let lacks = |m: &&Uuid| !sync.have_it.contains(m);
+            let lacks = |m: &&Uuid| !sync.received_by.contains(m);
             let to: Vec<Uuid> = sync.awaited.iter().filter(lacks).copied().collect();
             if sync.admitted && !to.is_empty() {
                 missing.extend(to.iter().filter(|_| !sync.expired));
@@ -392,15 +397,15 @@ impl Rsvp {
     }
 
     pub(super) fn finish_if_complete(&mut self, id: u16, cx: &mut Cx<'_>) {
-        // Copies that are still queued when nobody is awaited are for members that have left.
+        // If no member is awaited, the copies that are still queued are for departed members.
         let complete = |s: &PendingSync| s.awaited.is_empty() && (s.admitted || s.unadmitted == 0);
         if self.syncs.get(&id).is_some_and(complete) {
             self.finish(id, SyncEnd::Complete, cx);
         }
     }
 
-    /// Ends the wait, unless it has already expired. The id stays in use while an answer can still
-    /// arrive, because a later send with the same id would take that answer for its own.
+    /// Ends the wait, unless it has already expired. The id stays in use while a response can still
+    /// arrive, because a later send with the same id would mistake that response for its own.
     pub(super) fn finish(&mut self, id: u16, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(sync) = self.syncs.get_mut(&id) else { return };
         // A deadline or a close can coincide with the view that removes the last awaited member.
@@ -428,8 +433,9 @@ impl Rsvp {
             };
             cx.resolve_sync(token, outcome);
         }
-        // A JGroups member that has never answered probably has no RSVP.
-        let is_silent = |m: &mut Uuid| !capabilities::is_rgroups(*m) && !self.answerers.contains(m);
+        // A JGroups member that has never responded probably does not run RSVP.
+        let is_silent =
+            |m: &mut Uuid| !capabilities::is_rgroups(*m) && !self.known_responders.contains(m);
         for member in sync.awaited.extract_if(.., is_silent) {
             *self.late_acks.entry((member, sync.wire_id)).or_default() += 1;
         }
@@ -454,7 +460,8 @@ impl Rsvp {
         Some(sync)
     }
 
-    /// The member leaves: admitted sends end with their outcome so far, the others are withdrawn.
+    /// Handles this member's leave: admitted sends end with their outcome so far, and the others
+    /// are withdrawn.
     pub(super) fn disconnect(&mut self, cx: &mut Cx<'_>) {
         let syncs: Vec<_> = self.syncs.iter().map(|(id, s)| (*id, s.op, s.admitted)).collect();
         for sync in syncs {
@@ -477,8 +484,8 @@ impl Rsvp {
         }
     }
 
-    /// Members that left are no longer awaited, even if a merge has brought them back: they will not
-    /// get what was sent before it. Joiners never were.
+    /// Stops waiting for members that left, even if a merge has brought them back: they will not
+    /// receive messages sent before the merge. Joining members are never awaited.
     pub(super) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
@@ -496,8 +503,8 @@ impl Rsvp {
         }
     }
 
-    /// The caller gave up. A message that is not admitted anywhere is taken back below; else only
-    /// the wait ends. True: the layers below have nothing to do.
+    /// Handles the withdrawal of `op`. If a copy of its message was admitted, only the wait ends,
+    /// and the result is true. Otherwise the layers below must withdraw the message.
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) -> bool {
         let Some((id, sync)) = self.syncs.iter().find(|(_, s)| s.op == Some(op)) else {
             return false;
@@ -511,7 +518,7 @@ impl Rsvp {
         admitted
     }
 
-    /// The message of this layer's token `key` was not sent.
+    /// Handles the refusal of message `id`, or of its copy for one addressee.
     pub(super) fn refused(
         &mut self,
         id: u16,
@@ -536,9 +543,9 @@ impl Rsvp {
     }
 }
 
-/// Who of these cannot be sent a copy of `msg` at once. Of a large message only the first fragment
-/// must fit for it to leave.
-fn without_room(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
+/// Returns the members of `to` for which a copy of `msg` would block. Of a large message, only the
+/// first fragment needs credit.
+fn blocked_members(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
     let bytes = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
         Some(size) => msg.length().min(size as usize),
         _ => msg.length(),
@@ -550,7 +557,7 @@ fn without_room(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
         bytes,
         reply,
     }) {
-        Some(room) => !room.immediate,
+        Some(capacity) => !capacity.immediate,
         _ => false,
     };
     to.iter().copied().filter(is_full).collect()

@@ -1,8 +1,8 @@
-//! The receiver's half: the stream of the sequencer becomes messages of those who sent them.
+//! The receiver's side: unwraps the sequencer's stream into the messages of their authors.
 //!
-//! Credit is owed to the sequencer, whose multicast it was, while the application consumes a message
-//! of somebody else: receipts going up name an account here ([`Accounts`]), and what is consumed of
-//! it is passed on as consumed of the sequencer.
+//! Credit must return to the sequencer, which sent the multicast, although the application consumes
+//! a message of the author. Receipts therefore refer to an entry of [`Accounts`], through which
+//! their consumption is attributed to the sequencer.
 
 use super::Sequencer;
 use super::fragments::is_partial;
@@ -21,47 +21,48 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// What was delivered, and what waits to be.
+/// The record of delivered messages, and the ordered messages that wait for a view.
 #[derive(Debug)]
 pub(super) struct Delivering {
     seen: Seen,
     accounts: Accounts,
-    /// Ordered by members that are not the sequencer of the installed view: of a later one.
+    /// Messages ordered by members that are not the sequencer of the installed view, but may be
+    /// that of a later one.
     early: BTreeMap<Uuid, Vec<Message>>,
-    /// The stream of the sequencer from the first message of a member that joined with a view which this
-    /// one has skipped: it waits for the view that contains that member.
+    /// The sequencer's stream from the first message of a member that joined in a view that this
+    /// member skipped. It waits for the view that contains that member.
     beyond: Vec<Message>,
-    /// Who ordered before this view and does not any more.
+    /// The sequencers that the installed view replaced.
     former: BTreeSet<Uuid>,
-    /// Members of the view that ordered in any earlier view and do not in this one.
+    /// Members of the view that were the sequencer of any earlier view and are not now.
     relieved: BTreeSet<Uuid>,
-    /// Members that a merge brought back, until their first new message. What they forward again
-    /// before that may have been delivered on this side already.
+    /// Members that a merge brought back, until their first new message. The messages that they
+    /// forward again before it may already have been delivered in this partition.
     reunited: BTreeSet<Uuid>,
     /// Removed members whose discarded messages were reported in this view.
     reported: BTreeSet<Uuid>,
 }
 
-/// Whose credit the messages are paid with that were given to the application.
+/// The sequencer accounts that the messages passed to the application are charged to.
 #[derive(Debug, Default)]
 struct Accounts {
-    /// The last ones, by sequencer and epoch. The number of the first is `first`.
+    /// The latest accounts, as sequencer and epoch. The front entry has the number `first`.
     known: VecDeque<(Uuid, u32)>,
     first: u32,
 }
 
-/// Messages that wait for a view; only without flow control more can come.
-const MOST_EARLY: usize = 65_536;
+/// Maximum number of messages held for a view. It can only be exceeded without flow control.
+const MAX_EARLY: usize = 65_536;
 
-/// Changes of the sequencer that consumption may lag behind.
-const MOST_ACCOUNTS: usize = 64;
+/// Maximum number of sequencer changes by which consumption may lag.
+const MAX_ACCOUNTS: usize = 64;
 
 impl Accounts {
-    /// Under which number a receipt goes up.
+    /// Returns the number by which receipts refer to this account.
     fn number(&mut self, of: Uuid, epoch: u32) -> u32 {
         if self.known.back() != Some(&(of, epoch)) {
             self.known.push_back((of, epoch));
-            if self.known.len() > MOST_ACCOUNTS {
+            if self.known.len() > MAX_ACCOUNTS {
                 self.known.pop_front();
                 self.first = self.first.wrapping_add(1);
             }
@@ -74,22 +75,22 @@ impl Accounts {
     }
 }
 
-/// Room for so many messages is made at once.
-const MOST_ROOM: usize = 16;
+/// Maximum initial capacity of a batch, in messages.
+const MAX_BATCH_CAPACITY: usize = 16;
 
-/// The messages that go up next, of one sender.
+/// Consecutive messages of one author that are delivered next.
 #[derive(Debug, Default)]
-struct Run(Option<Batch>);
+struct PendingBatch(Option<Batch>);
 
-impl Run {
-    /// Returns the batch that ends before this message.
-    fn push(&mut self, src: Uuid, m: Message, room: usize) -> Option<Batch> {
+impl PendingBatch {
+    /// Appends `m`. Returns the previous batch if `m` starts a new one.
+    fn push(&mut self, src: Uuid, m: Message, remaining: usize) -> Option<Batch> {
         match &mut self.0 {
             Some(batch) if batch.src == src => {
                 batch.push(m);
                 None
             }
-            other => other.replace(Batch::begun(src, m, room.min(MOST_ROOM))),
+            other => other.replace(Batch::with_first(src, m, remaining.min(MAX_BATCH_CAPACITY))),
         }
     }
 }
@@ -112,13 +113,13 @@ impl Delivering {
         &self.seen
     }
 
-    /// Whether the stream of the sequencer waits for a view.
+    /// Returns whether the sequencer's stream waits for a view.
     pub(super) fn waits(&self) -> bool {
         !self.beyond.is_empty()
     }
 
-    /// Whether messages that `by` has ordered will be delivered after a later view. What a relieved
-    /// sequencer has ordered may wait for ever: its authors forward it again.
+    /// Returns whether messages that `by` has ordered will be delivered after a later view. Those
+    /// of a replaced sequencer may never be, because their authors forward them again.
     pub(super) fn holds(&self, by: Uuid, sequencer: Option<Uuid>) -> bool {
         match sequencer == Some(by) {
             true => self.waits(),
@@ -130,8 +131,8 @@ impl Delivering {
         self.early.values().map(Vec::len).sum()
     }
 
-    /// Whether messages that were ordered in a view between `before` and `view` will be delivered
-    /// in `view`.
+    /// Returns whether messages that were ordered in a view between `before` and `view` will be
+    /// delivered in `view`.
     fn has_skipped(&self, before: &View, view: &View, local: Uuid) -> bool {
         let skipped = match view.is_merge() {
             true => view.subgroups.iter().all(|subgroup| subgroup.id != before.id),
@@ -141,36 +142,37 @@ impl Delivering {
         skipped && held.chain(self.early_authors(view, local)).any(|m| view.contains(m))
     }
 
-    /// The authors of the undelivered `messages` that `by` has ordered.
+    /// Returns the authors of the undelivered `messages` that `by` has ordered.
     fn new_authors(&self, by: Uuid, messages: &[Message]) -> impl Iterator<Item = Uuid> {
         let origins = messages.iter().filter_map(move |m| origin(by, m));
         origins.filter(|(author, seqno)| !self.seen.has(*author, *seqno)).map(|(author, _)| author)
     }
 
-    /// The authors of what the sequencer of `view` ordered before this member installed it.
+    /// Returns the authors of the messages that the sequencer of `view` ordered before this member
+    /// installed it.
     fn early_authors(&self, view: &View, local: Uuid) -> impl Iterator<Item = Uuid> {
         let next = view.coordinator();
         let early = self.early.get(&next).filter(|_| view.together(local, next));
         self.new_authors(next, early.map_or(&[], Vec::as_slice))
     }
 
-    /// Whether `m` was the sequencer in an earlier view and is not in the installed one.
+    /// Returns whether `m` was the sequencer in an earlier view and is not in the installed one.
     pub(super) fn is_relieved(&self, m: Uuid) -> bool {
         self.relieved.contains(&m)
     }
 
-    /// What is owed below for what was consumed above.
-    pub(super) fn owed(&self, what: &Consumed) -> Option<Consumed> {
-        if what.pool != Pool::Ordered {
+    /// Translates the consumption of ordered messages into consumption on the sequencer's account.
+    pub(super) fn owed(&self, consumed: &Consumed) -> Option<Consumed> {
+        if consumed.pool != Pool::Ordered {
             return None;
         }
-        let (from, epoch) = self.accounts.account(what.epoch)?;
-        let Consumed { bytes, messages, .. } = *what;
+        let (from, epoch) = self.accounts.account(consumed.epoch)?;
+        let Consumed { bytes, messages, .. } = *consumed;
         let none = Receipt { pool: Pool::Multicast, epoch, ..Receipt::default() };
         Some(Consumed { bytes, messages, ..Consumed::one(from, none) })
     }
 
-    /// This view is installed.
+    /// Updates the state for a new view. `former` is the sequencer of the previous one.
     pub(super) fn enter(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
         self.seen.enter(view);
         self.reported.clear();
@@ -183,11 +185,14 @@ impl Delivering {
         self.relieved.retain(|m| *m != next && view.contains(*m));
     }
 
-    /// What a sequencer had ordered when a merge relieved it may come in the merged view and look early.
-    /// Its senders have forwarded it again; once that is delivered, it must not keep its credit.
+    /// Drops held messages that have been delivered through another sequencer.
     ///
-    /// A sender that has left forwards nothing again. Its messages are kept in case they are early after
-    /// all, but their credit is returned.
+    /// The messages of a sequencer that a merge replaced may arrive in the merged view and appear
+    /// to be early. Their authors have forwarded them again; once those are delivered, the held
+    /// ones must return their credit.
+    ///
+    /// An author that has left forwards nothing again. Its messages are kept in case they are early
+    /// after all, but their credit is returned.
     pub(super) fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
         let seen = &self.seen;
         self.early.retain(|src, messages| {
@@ -232,17 +237,17 @@ pub(super) fn settle(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
 }
 
 impl Sequencer {
-    /// Multicasts, some of them with our header.
+    /// Takes the ordered messages out of a batch of multicasts, and delivers or holds them.
     pub(super) fn receive_ordered(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let ours = |m: &Message| {
-            !super::is_outside(m)
+        let is_ordered = |m: &Message| {
+            !super::bypasses_order(m)
                 && matches!(m.headers.get(ProtId::SEQUENCER), Some(Header::Sequencer(_)))
         };
-        let mut ordered: Vec<Message> = match batch.messages().iter().all(ours) {
+        let mut ordered: Vec<Message> = match batch.messages().iter().all(is_ordered) {
             true => batch.take_all(),
             false => {
-                let (ordered, rest) = batch.take_all().into_iter().partition(ours);
+                let (ordered, rest) = batch.take_all().into_iter().partition(is_ordered);
                 batch.replace(rest);
                 ordered
             }
@@ -258,14 +263,15 @@ impl Sequencer {
         if ordered.is_empty() {
             return;
         }
-        let in_office = self.sequencer() == Some(src);
-        // A member of JGroups may have ordered it before it knew of this view; others deliver it.
+        let is_sequencer = self.sequencer() == Some(src);
+        // A JGroups member may have ordered these before it installed this view; other members
+        // deliver them.
         let late = !capabilities::is_rgroups(src) && self.delivering.former.contains(&src);
         #[cfg(feature = "mutants")]
         let late = late || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
-        if in_office || late {
+        if is_sequencer || late {
             self.deliver_all(src, ordered, cx);
-        } else if self.delivering.early() + ordered.len() <= MOST_EARLY {
+        } else if self.delivering.early() + ordered.len() <= MAX_EARLY {
             self.delivering.early.entry(src).or_default().extend(ordered);
         } else {
             for m in ordered {
@@ -277,8 +283,9 @@ impl Sequencer {
         self.pump_after_emissions(cx);
     }
 
-    /// Tells of the view that follows `before`, and delivers what waited for its joiners. Messages of
-    /// those that it excludes cannot follow it, and that is said.
+    /// Passes up the view that follows `before`, and delivers the messages that waited for its
+    /// joining members. Held messages of removed members cannot follow the view, which is reported
+    /// as `FlushIncomplete`.
     pub(super) fn deliver_view(
         &mut self,
         before: Option<&View>,
@@ -305,13 +312,14 @@ impl Sequencer {
         self.deliver_all(src, beyond, cx);
     }
 
-    /// What the sequencer of the view that is installed now has ordered in it before.
+    /// Delivers the messages that the sequencer of the new view ordered before this member
+    /// installed it.
     pub(super) fn deliver_early(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         let next = view.coordinator();
         let early = core::mem::take(&mut self.delivering.early);
         for (src, mut messages) in early {
-            // What it ordered for the other side of a merge was delivered there before this view.
+            // Messages ordered for another partition were delivered there before this view.
             if let Some(last) = cx.ask_below(|reply| Query::MergeBoundary(src, reply)) {
                 let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
                 for m in messages.extract_if(.., before) {
@@ -329,28 +337,36 @@ impl Sequencer {
     }
 
     fn deliver_all(&mut self, src: Uuid, ordered: Vec<Message>, cx: &mut Cx<'_>) {
-        let mut run = Run::default();
+        let mut pending = PendingBatch::default();
         let mut left = ordered.len();
         for m in ordered {
-            self.deliver(src, m, left, &mut run, cx);
+            self.deliver(src, m, left, &mut pending, cx);
             left -= 1;
         }
-        if let Some(batch) = run.0 {
+        if let Some(batch) = pending.0 {
             self.uniform.deliver(batch, cx);
         }
-        self.went_on(cx);
+        self.stream_advanced(cx);
     }
 
-    /// More of the order was delivered.
-    pub(super) fn went_on(&mut self, cx: &mut Cx<'_>) {
-        self.uniform.stir(cx);
+    /// Updates uniform delivery and the held forwards after the ordered stream has advanced.
+    pub(super) fn stream_advanced(&mut self, cx: &mut Cx<'_>) {
+        self.uniform.schedule_report(cx);
         if self.ordering.held() > 0 {
             self.drop_held_and_delivered(cx);
         }
     }
 
-    /// Delivers what `src` has ordered; `room`: how many messages may follow.
-    fn deliver(&mut self, src: Uuid, mut m: Message, room: usize, run: &mut Run, cx: &mut Cx<'_>) {
+    /// Delivers a message that `src` has ordered. `remaining` is the number of messages still to
+    /// process, including this one.
+    fn deliver(
+        &mut self,
+        src: Uuid,
+        mut m: Message,
+        remaining: usize,
+        pending: &mut PendingBatch,
+        cx: &mut Cx<'_>,
+    ) {
         if self.delivering.waits() && self.sequencer() == Some(src) {
             return self.delivering.beyond.push(m);
         }
@@ -383,10 +399,10 @@ impl Sequencer {
             }
         };
         let unwanted = sender == cx.local() && self.own.is_unwanted(seqno);
-        if !self.is_news(sender, seqno, flush_ack, is_partial(&m), cx) {
+        if !self.accept(sender, seqno, flush_ack, is_partial(&m), cx) {
             if let Some(ordered) = ordered {
                 self.report_if_tail(sender, ordered, cx);
-                // Anything else that is not news has been delivered before.
+                // Any other rejected message has been delivered before.
                 if unwanted || !cx.is_member(sender) {
                     cx.raise(Dir::Up, Event::skipped(src, ordered.number));
                 }
@@ -394,7 +410,7 @@ impl Sequencer {
             return settle(src, receipt, cx);
         }
         m.ordered = ordered.map(Box::new);
-        if let Some(batch) = run.push(sender, m, room) {
+        if let Some(batch) = pending.push(sender, m, remaining) {
             self.uniform.deliver(batch, cx);
         }
     }
@@ -420,8 +436,8 @@ impl Sequencer {
         }
     }
 
-    /// Notes that this message has come in the order. Whether it is to be delivered.
-    pub(super) fn is_news(
+    /// Records a message of the ordered stream, and returns whether to deliver it.
+    pub(super) fn accept(
         &mut self,
         sender: Uuid,
         seqno: i64,
@@ -460,7 +476,7 @@ impl Sequencer {
         wanted
     }
 
-    /// The receipt with which a message of `sender` goes up that `src` has ordered.
+    /// Returns the receipt to pass up with a message of `sender` that `src` has ordered.
     pub(super) fn receipt(&mut self, src: Uuid, sender: Uuid, receipt: Receipt) -> Receipt {
         if receipt.pool != Pool::Multicast || src == sender {
             return receipt;
@@ -470,9 +486,10 @@ impl Sequencer {
     }
 }
 
-/// Whether `view` is a merge that ends the sequencer's stream for this subgroup without an agreement on
-/// its last message. That happens if it replaces the sequencer, or if the sequencer comes from another
-/// subgroup. Members that have installed `view` do not deliver the rest of that stream.
+/// Returns whether `view` is a merge that ends the sequencer's stream for this subgroup without an
+/// agreement on its last message. That happens if it replaces the sequencer, or if the sequencer
+/// comes from another subgroup. Members that have installed `view` do not deliver the rest of that
+/// stream.
 fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
     let sequencer = before.coordinator();
     let stays = |m: Uuid| view.contains(m) && view.together(local, m);
@@ -484,19 +501,19 @@ fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
         && before.members.iter().any(|m| *m != local && stays(*m))
 }
 
-/// Whether `m` is no member yet, and will be with the view that waits.
+/// Returns whether `m` is not a member yet and joins with the pending view.
 fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
     !cx.is_member(m) && cx.ask_below(|reply| Query::Joins(m, reply)).unwrap_or(false)
 }
 
-/// Who sent what `src` has ordered, and under which number of its own.
+/// Returns the author of a message that `src` has ordered, and the author's seqno.
 pub(super) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
     let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
     let sender = if h.kind == SequencerKind::Bcast { src } else { unwrap(m)?.0 };
     Some((sender, h.seqno))
 }
 
-/// The message that was forwarded, and who sent it.
+/// Decodes a forwarded message, and returns it with its author.
 pub(super) fn unwrap(m: &wire::Message) -> Option<(Uuid, wire::Message)> {
     let mut r = Reader::new(m.body.as_bytes()?.clone());
     let mut inner = wire::Message::decode(&mut r).ok()?;

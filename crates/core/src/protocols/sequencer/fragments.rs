@@ -1,7 +1,7 @@
 //! Fragments in the ordered stream.
 //!
 //! A fragmented message counts as ordered only with its last fragment. The earlier ones may be
-//! ordered again after a merge or a change of sequencer, and FRAG2 discards those that it has.
+//! ordered again after a merge or a change of sequencer, and FRAG2 discards the duplicates.
 
 use super::delivering::unwrap;
 use super::stale_order::is_void;
@@ -16,13 +16,13 @@ fn header(m: &wire::Message) -> Option<FragHeader> {
     }
 }
 
-/// Whether `m` is a fragment that further fragments follow.
+/// Returns whether `m` is a fragment other than the last.
 pub(super) fn is_partial(m: &wire::Message) -> bool {
     header(m).is_some_and(|f| f.frag < f.total.saturating_sub(1))
 }
 
-/// The author and the fragment header of a multicast that `sequencer` has ordered, if it carries a
-/// fragment.
+/// Returns the author and the fragment header of a multicast that `sequencer` has ordered, if it
+/// carries a fragment.
 pub(crate) fn ordered_fragment(sequencer: Uuid, m: &wire::Message) -> Option<(Uuid, FragHeader)> {
     let Header::Sequencer(h) = m.headers.get(ProtId::SEQUENCER)? else { return None };
     match header(m) {

@@ -1,19 +1,19 @@
-//! SEQUENCER: one order of all multicasts (WIRE §22.1).
+//! SEQUENCER: total order of multicasts (`org.jgroups.protocols.SEQUENCER`, decision 035).
 //!
-//! Members forward what they multicast to the first member of the view, which multicasts it to all:
-//! its stream is the order. Everybody delivers that stream, unwrapped, as messages of those who sent
-//! them. What a member has forwarded it keeps until it comes back; when the sequencer changes, what
-//! has not come back is forwarded to the next one, in order and before anything new, and receivers
-//! know by the senders' own numbers what they have delivered ([`seen`]).
+//! Members forward their multicasts to the first member of the view, the sequencer, which
+//! multicasts them. Its stream defines the order. Every member unwraps that stream and delivers
+//! each message under its author. A member keeps a forwarded message until it comes back. When the
+//! sequencer changes, the remaining messages are forwarded to the next one, in order and before any
+//! new message, and receivers detect duplicates by the authors' own seqnos (`seen`).
 //!
-//! That the survivors of a sequencer have all delivered the same part of its stream is the work of
-//! tail repair, below. Here the streams of two sequencers are kept apart: what a member orders
-//! before the view in which it does so is installed waits for that view ([`delivering`]), and so
-//! does what is forwarded to it ([`ordering`]).
+//! Tail repair, in a lower layer, ensures that the surviving members deliver the same part of a
+//! departed sequencer's stream. This layer keeps the streams of two sequencers apart: messages that
+//! a member orders (`delivering`) or is forwarded (`ordering`) wait until the view in which it is
+//! the sequencer is installed.
 //!
-//! Flow control holds end to end: a forwarded message counts as consumed when it has left again, and
-//! the sequencer sends what its slowest receiver has credit for. Of what waits, one message at most
-//! is in the line of flow control, so that the rest can be taken back ([`forwarding`]).
+//! Flow control works end to end: a forwarded message counts as consumed once the sequencer has
+//! multicast it, and the sequencer sends only as much as its slowest receiver has granted. At most
+//! one message is queued in flow control, so that the others can still be withdrawn (`forwarding`).
 
 mod delivering;
 mod forwarding;
@@ -50,36 +50,36 @@ use uniform::{ADVANCE, Uniform};
 crate::attributes! {
     /// Total order of multicasts (`SEQUENCER`).
     pub struct SequencerConfig for "SEQUENCER" {
-        /// How many numbers of a member of JGroups are remembered to recognise its messages that
-        /// come twice. Of members of this toolkit one number is enough. Default 2000.
+        /// Number of seqnos remembered per JGroups member to detect duplicates. For an rgroups
+        /// member, the highest seqno is enough. Default 2000.
         delivery_table_max_size: u32 = 2000,
-        /// A sequencer of JGroups may lose what is forwarded to it before it has the view. After a
-        /// change of the sequencer messages are therefore forwarded to it one by one until so many
-        /// have come back; 0: for ever. Has no effect where the sequencer is of this toolkit.
-        /// Default 10.
+        /// A JGroups sequencer may lose messages that are forwarded to it before it has installed
+        /// the view. After a change of sequencer, messages are therefore forwarded one at a time
+        /// until this many have come back; 0 means indefinitely. Has no effect with an rgroups
+        /// sequencer. Default 10.
         threshold: u32 = 10,
-        /// Whether messages that were forwarded and have not come back are forwarded to the next
-        /// sequencer, else they are lost with the one that they were forwarded to. Default true.
+        /// Whether forwarded messages that have not come back are forwarded to the next sequencer.
+        /// If false, they are lost with the previous one. Default true.
         flush_forward_table: bool = true,
-        /// This member delivers a multicast only when every member has it. The others need not
-        /// set it. Not in JGroups. Default false.
+        /// Whether this member delivers a multicast only once every member has received it. The
+        /// other members need not set it. Not in JGroups. Default false.
         uniform: bool = false,
     }
 }
 
-/// The message in the line of flow control has waited long enough to be sent again.
+/// Timer for repeating a forward that a JGroups sequencer has not multicast.
 const REPEAT: TimerKey = TimerKey(0);
-/// How long a sequencer of JGroups has to send a message back before it is forwarded again.
+/// The time that a JGroups sequencer has to multicast a message before it is forwarded again.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// The key of the token that resumes sending; those of messages start at 1.
+/// The key of the token that resumes sending. The keys of messages start at 1.
 const PUMP: u64 = 0;
 
-/// Payload bytes and messages that may wait here; more waits above.
-pub(crate) const MOST_WAITING_BYTES: u64 = 2_000_000;
-const MOST_WAITING: usize = 2000;
+/// Maximum payload bytes queued in this layer; further messages wait above it.
+pub(crate) const MAX_WAITING_BYTES: u64 = 2_000_000;
+const MAX_WAITING: usize = 2000;
 
-/// Total order.
+/// The SEQUENCER layer.
 #[derive(Debug)]
 pub struct Sequencer {
     config: SequencerConfig,
@@ -89,34 +89,35 @@ pub struct Sequencer {
     ordering: Ordering,
     delivering: Delivering,
     uniform: Uniform,
-    /// What flow control was asked to take and has not admitted: under which key of ours.
-    in_line: Option<InLine>,
+    /// The message that was passed to flow control and is not admitted yet.
+    in_flow_control: Option<BlockedMessage>,
     next_key: u64,
     refused: RefusedWhole,
-    /// What a multicast may cost, if the sequencer is configured like this member.
-    most_credit: u64,
-    /// The layers above may wait for room.
+    /// The maximum cost of a multicast in bytes, assuming that the sequencer is configured like
+    /// this member.
+    max_cost: u64,
+    /// Whether the layers above may be waiting for capacity.
     was_full: bool,
     counters: Counters,
 }
 
-/// The one message that waits in the line of flow control.
+/// The single message that is queued in flow control.
 #[derive(Debug)]
-struct InLine {
+struct BlockedMessage {
     key: u64,
-    what: Waits,
-    /// Who had no room for it.
+    origin: Origin,
+    /// The members that blocked it.
     by: Vec<Uuid>,
 }
 
-/// What waits there.
+/// The origin of the message that is queued in flow control.
 #[derive(Debug)]
-enum Waits {
-    /// The first of the own messages that has not left.
+enum Origin {
+    /// This member's first unsent message.
     Own,
-    /// A message of another member, which is consumed when it leaves.
+    /// Another member's message, which counts as consumed once it is sent.
     Forwarded(Forwarded),
-    /// An own message that has come back meanwhile.
+    /// A message of this member that has come back in the meantime.
     Nothing,
 }
 
@@ -134,7 +135,7 @@ struct Counters {
 }
 
 impl Sequencer {
-    /// With this configuration.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: SequencerConfig) -> Self {
         Self {
@@ -144,16 +145,16 @@ impl Sequencer {
             view: None,
             own: Own::default(),
             ordering: Ordering::default(),
-            in_line: None,
+            in_flow_control: None,
             next_key: 1,
             refused: RefusedWhole::default(),
-            most_credit: u64::MAX,
+            max_cost: u64::MAX,
             was_full: false,
             counters: Counters::default(),
         }
     }
 
-    /// Who orders in the installed view.
+    /// Returns the sequencer of the installed view.
     fn sequencer(&self) -> Option<Uuid> {
         self.view.as_ref().map(|v| v.coordinator())
     }
@@ -162,15 +163,15 @@ impl Sequencer {
         self.sequencer() == Some(local)
     }
 
-    /// Whether the view that GMS has installed has come by here.
+    /// Returns whether this layer has processed the view that GMS has installed.
     fn is_settled(&self, cx: &Cx<'_>) -> bool {
         let here = self.view.as_ref().map(|v| v.id);
         here.is_some() && here == cx.group().view.as_ref().map(|v| v.id)
     }
 
-    /// Lets go what there is room for below, until one message waits in the line of flow control.
+    /// Sends queued messages until one blocks in flow control.
     fn pump(&mut self, cx: &mut Cx<'_>) {
-        if self.in_line.is_none() && self.is_settled(cx) {
+        if self.in_flow_control.is_none() && self.is_settled(cx) {
             let orders = self.orders(cx.local());
             #[cfg(feature = "mutants")]
             let orders = orders || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
@@ -179,7 +180,7 @@ impl Sequencer {
                 false => self.forward_waiting(cx),
             }
         }
-        self.tell_of_room(cx);
+        self.notify_writable(cx);
     }
 
     /// Like [`Sequencer::pump`], but after everything that this step has emitted was processed.
@@ -188,66 +189,66 @@ impl Sequencer {
     /// this step has already taken from the queue, and receivers would discard those as duplicates.
     fn pump_after_emissions(&mut self, cx: &mut Cx<'_>) {
         if self.own.waiting() == 0 && self.ordering.waiting() == 0 {
-            return self.tell_of_room(cx);
+            return self.notify_writable(cx);
         }
         let token = cx.own_token_for(PUMP, None);
         cx.resolve(token, Ok(()));
     }
 
-    /// Whoever saw that there is no room is told when there is some again.
-    fn tell_of_room(&mut self, cx: &mut Cx<'_>) {
+    /// Emits `Writable` when the queue stops being full.
+    fn notify_writable(&mut self, cx: &mut Cx<'_>) {
         let full = self.own.is_full();
         if core::mem::replace(&mut self.was_full, full) && !full {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 
-    /// What is free here for messages of the application.
-    fn room(&self) -> SendCapacity {
-        let immediate = self.in_line.is_none() && self.own.waiting() == 0;
+    /// Returns this layer's capacity for application messages.
+    fn capacity(&self) -> SendCapacity {
+        let immediate = self.in_flow_control.is_none() && self.own.waiting() == 0;
         let (free_bytes, free_messages) = self.own.free();
         SendCapacity {
-            line_open: !self.own.is_full(),
+            queue_open: !self.own.is_full(),
             immediate,
             credit: if immediate { free_bytes } else { 0 },
             free_bytes,
             free_messages,
-            limited_by: match &self.in_line {
-                Some(line) => line.by.clone(),
+            limited_by: match &self.in_flow_control {
+                Some(blocked) => blocked.by.clone(),
                 None if immediate => Vec::new(),
                 None => self.sequencer().into_iter().collect(),
             },
         }
     }
 
-    /// Sends `m` into the line of flow control, where it waits until the next view at most: nothing
-    /// that was put into the order of one sequencer may leave in that of the next.
-    fn send_into_line(&mut self, mut m: Message, what: Waits, cx: &mut Cx<'_>) {
+    /// Queues `m` in flow control, until the next view at most: a message that was ordered under
+    /// one sequencer must not be sent under the next.
+    fn send_blocked(&mut self, mut m: Message, origin: Origin, cx: &mut Cx<'_>) {
         let key = self.next_key;
         self.next_key += 1;
-        let op = match what {
-            Waits::Own => self.own.next_call(),
-            Waits::Forwarded(_) | Waits::Nothing => None,
+        let op = match origin {
+            Origin::Own => self.own.next_op(),
+            Origin::Forwarded(_) | Origin::Nothing => None,
         };
         let dest = m.dest.as_ref().and_then(wire::Address::uuid);
-        let by = room_below(dest, m.length(), cx).map(|r| r.limited_by).unwrap_or_default();
+        let by = capacity_below(dest, m.length(), cx).map(|r| r.limited_by).unwrap_or_default();
         m.token = Some(cx.own_token_for(key, op));
         m.hints |= Hints::IN_THIS_VIEW;
-        self.in_line = Some(InLine { key, what, by });
+        self.in_flow_control = Some(BlockedMessage { key, origin, by });
         cx.send_down(m);
     }
 
-    /// A view is installed below: what the former sequencer ordered was delivered before it.
+    /// Installs a view. The previous sequencer's messages were delivered before it.
     fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         let local = cx.local();
         let former = self.sequencer();
         let before = self.view.replace(Arc::clone(view));
         let next = view.coordinator();
         if let Some(accounts) = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply)) {
-            self.most_credit = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
+            self.max_cost = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
         }
         self.uniform.leave_view(view, cx);
-        // Without tail repair, a returning sequencer must tell new forwards from late ones.
+        // Without tail repair, a returning sequencer must distinguish new forwards from late ones.
         let returns = self.delivering.is_relieved(next) && !capabilities::repairs_tails(local);
         if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
             self.ordering.end_term(before);
@@ -257,9 +258,11 @@ impl Sequencer {
         self.ordering.forget_leavers(view, cx);
         self.ordering.reunite(view, cx);
         self.deliver_view(before.as_deref(), view, cx);
-        // A sequencer from which a merge brings us back has heard nothing meanwhile.
+        // A sequencer that a merge reunites with this member has missed the forwards in between.
         if former != Some(next) || view.reunites(local, next) {
-            if let Some(InLine { what: Waits::Forwarded(f), .. }) = self.in_line.take() {
+            if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
+                self.in_flow_control.take()
+            {
                 f.settle(cx);
             }
             self.ordering.resign(cx);
@@ -276,7 +279,7 @@ impl Sequencer {
             if rewinds {
                 self.own.rewind();
             }
-            self.own.begin_anew(kept, Pace::towards(next), announced);
+            self.own.restart(kept, Pace::towards(next), announced);
             cx.disarm(REPEAT);
             if next == local {
                 self.ordering.take_over(self.own.waiting());
@@ -295,40 +298,40 @@ impl Sequencer {
     }
 }
 
-/// Whether the order leaves this message alone.
-fn is_outside(m: &wire::Message) -> bool {
+/// Returns whether the message bypasses total order.
+fn bypasses_order(m: &wire::Message) -> bool {
     m.has(Flags::OOB | Flags::NO_TOTAL_ORDER | Flags::NO_RELIABILITY)
 }
 
-/// What flow control below says; without it there is room for everything.
-fn room_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendCapacity> {
+/// Returns the capacity of flow control, or `None` if the stack has none and nothing blocks.
+fn capacity_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendCapacity> {
     cx.ask_below(|reply| Query::SendCapacity { dest, oob: false, bytes, reply })
 }
 
-/// What may be sent before flow control is asked again.
+/// The credit that can be spent without querying flow control again.
 #[derive(Debug)]
 struct Budget {
     dest: Option<Uuid>,
     left: Option<u64>,
 }
 
-/// A message costs at least this much between members of this toolkit.
-const LEAST_COST: u64 = 128;
+/// The minimum cost of a message between rgroups members, in bytes.
+const MIN_COST: u64 = 128;
 
 impl Budget {
     fn of(dest: Option<Uuid>) -> Self {
         Self { dest, left: None }
     }
 
-    /// Whether a message of so many bytes is admitted at once. Nothing goes down before this layer
-    /// returns, so what it sends is counted here.
+    /// Charges a message of `bytes`, and returns whether flow control will admit it immediately.
+    /// Messages go down only after this layer returns, so their cost is tracked here.
     fn admits(&mut self, bytes: usize, cx: &Cx<'_>) -> bool {
-        let left = self.left.get_or_insert_with(|| match room_below(self.dest, bytes, cx) {
-            Some(room) if room.immediate => room.credit,
+        let left = self.left.get_or_insert_with(|| match capacity_below(self.dest, bytes, cx) {
+            Some(capacity) if capacity.immediate => capacity.credit,
             Some(_) => 0,
             None => u64::MAX,
         });
-        match left.checked_sub((bytes as u64).max(LEAST_COST)) {
+        match left.checked_sub((bytes as u64).max(MIN_COST)) {
             Some(rest) => {
                 *left = rest;
                 true
@@ -365,7 +368,9 @@ impl Protocol for Sequencer {
         self.own.close(cx);
         self.ordering.close(cx);
         self.delivering.close(cx);
-        if let Some(InLine { what: Waits::Forwarded(f), .. }) = self.in_line.take() {
+        if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
+            self.in_flow_control.take()
+        {
             f.settle(cx);
         }
         self.uniform = Uniform::new(self.config.uniform);
@@ -373,19 +378,19 @@ impl Protocol for Sequencer {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        if is_outside(msg) || self.view.is_none() {
+        if bypasses_order(msg) || self.view.is_none() {
             return Flow::Pass;
         }
         self.send(msg, cx);
         Flow::Stop
     }
 
-    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.send_run(row, cx)
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.send_run(run, cx)
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.receive_run(row, cx)
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.receive_run(run, cx)
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -396,7 +401,7 @@ impl Protocol for Sequencer {
             return self.receive_forwards(batch, cx);
         }
         self.receive_ordered(batch, cx);
-        self.uniform.passes(batch);
+        self.uniform.record_bypassing(batch);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -424,29 +429,32 @@ impl Protocol for Sequencer {
         }
     }
 
-    fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+    fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         if key == PUMP {
             return self.pump(cx);
         }
-        let Some(InLine { what, .. }) = self.in_line.take_if(|l| l.key == key) else { return };
-        match (what, how) {
-            (Waits::Own, Ok(())) => self.own.admitted(cx),
-            // The sequencer is gone: the next one gets it.
-            (Waits::Own, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
-            // Another view comes: it is the first in it.
-            (Waits::Own, Err(SendRefusal::WouldBlock { .. })) => self.ordering.own_again(),
-            (Waits::Own, Err(why)) => self.own.give_up_next(why, cx),
-            (Waits::Forwarded(f), Err(SendRefusal::WouldBlock { .. })) => {
-                self.order_again(f, cx);
+        let Some(BlockedMessage { origin, .. }) = self.in_flow_control.take_if(|l| l.key == key)
+        else {
+            return;
+        };
+        match (origin, result) {
+            (Origin::Own, Ok(())) => self.own.admitted(cx),
+            // The sequencer is gone, so the message goes to the next one.
+            (Origin::Own, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
+            // A view change returned the message. It goes first in the new view.
+            (Origin::Own, Err(SendRefusal::WouldBlock { .. })) => self.ordering.requeue_own(),
+            (Origin::Own, Err(why)) => self.own.give_up_next(why, cx),
+            (Origin::Forwarded(f), Err(SendRefusal::WouldBlock { .. })) => {
+                self.requeue(f, cx);
             }
-            (Waits::Forwarded(f), _) => f.settle(cx),
-            (Waits::Nothing, _) => {}
+            (Origin::Forwarded(f), _) => f.settle(cx),
+            (Origin::Nothing, _) => {}
         }
         self.pump(cx);
     }
 
-    fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        if let Some(owed) = self.delivering.owed(what) {
+    fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+        if let Some(owed) = self.delivering.owed(consumed) {
             cx.mark_consumed(owed);
         }
     }
@@ -454,7 +462,7 @@ impl Protocol for Sequencer {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::SendCapacity { dest: None, oob: false, reply, .. } if self.view.is_some() => {
-                reply.send(self.room())
+                reply.send(self.capacity())
             }
             Query::DeliveredUpTo { of, multicast: true, reply }
                 if self.sequencer() == Some(*of) =>
@@ -462,8 +470,8 @@ impl Protocol for Sequencer {
                 self.uniform.delivered().and_then(|value| reply.send(value))
             }
             Query::Unsent(reply) if self.own.len() > 0 || self.uniform.holds(group.local) => {
-                let by = match &self.in_line {
-                    Some(line) => line.by.clone(),
+                let by = match &self.in_flow_control {
+                    Some(blocked) => blocked.by.clone(),
                     None => self.sequencer().into_iter().collect(),
                 };
                 reply.send(Outstanding { count: self.own.len() as u64, by })
@@ -484,7 +492,7 @@ impl Protocol for Sequencer {
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let c = &self.counters;
-        out("is_coord", u64::from(self.ordering.in_office()));
+        out("is_coord", u64::from(self.ordering.is_sequencer()));
         out("ack_mode", u64::from(self.own.acks().is_some()));
         out("num_acks", u64::from(self.own.acks().unwrap_or(0)));
         out("forwarded_msgs", c.forwarded);

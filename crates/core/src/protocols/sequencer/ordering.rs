@@ -1,10 +1,10 @@
-//! The sequencer's half: what members forward becomes the one stream that all deliver.
+//! The sequencer's side: merges forwarded messages into the single stream that all members deliver.
 //!
-//! Own messages take their turn among the forwarded ones. What is forwarded to a member that is not
-//! the sequencer, as its sender has a view already that this member will have soon, waits here until
-//! that view is installed, or until it is delivered through another sequencer.
+//! The sequencer's own messages share one queue with the forwarded ones. A member that is not the
+//! sequencer yet can receive forwards from a sender that has already installed the next view. It
+//! holds them until it installs that view, or until they are delivered through another sequencer.
 
-use super::{Budget, Sequencer, Waits, forwarding, runs};
+use super::{Budget, Origin, Sequencer, forwarding, runs};
 use crate::types::capabilities;
 use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
@@ -14,35 +14,37 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
-/// Messages that wait for a view: 4 MB of credit are 110,000 of the smallest that are forwarded together.
-const MOST_HELD: usize = 1 << 20;
+/// Maximum number of forwards held for a view. 4 MB of credit cover 110,000 of the smallest
+/// messages that are forwarded together.
+const MAX_HELD: usize = 1 << 20;
 
-/// Bytes of a row, after which the next one begins.
-const ROW: usize = 256_000;
+/// The payload bytes after which a run ends and the next one begins.
+const MAX_RUN_BYTES: usize = 256_000;
 
-/// What is to be multicast.
+/// The messages that wait to be ordered.
 #[derive(Debug, Default)]
 pub(super) struct Ordering {
-    /// At the sequencer: whose turn it is.
-    turns: VecDeque<Turn>,
-    in_office: bool,
-    /// Elsewhere: what came too early.
+    /// At the sequencer: the messages to multicast, in order.
+    queue: VecDeque<Slot>,
+    is_sequencer: bool,
+    /// At other members: the forwards that arrived before their view.
     held: VecDeque<Forwarded>,
-    /// Whom a merge brought back: what they forwarded before they knew of it they will forward
-    /// again, behind what was lost of it. And the view.
-    begin_anew: BTreeSet<Uuid>,
+    /// The members that the merged view `since` reunited with the sequencer. Their earlier forwards
+    /// are dropped, because they forward them again after the ones that were lost.
+    awaiting_restart: BTreeSet<Uuid>,
     since: i64,
-    /// Members that forwarded to this one before it was relieved, until they begin anew.
+    /// Members that forwarded to this member before it was replaced as the sequencer, until they
+    /// restart their forwarding.
     former_clients: BTreeSet<Uuid>,
-    /// Where own messages are wrapped.
+    /// The buffer in which this member's own messages are wrapped.
     chunk: BytesMut,
 }
 
 #[derive(Debug)]
-enum Turn {
-    /// The next own message.
+enum Slot {
+    /// This member's next message.
     Own,
-    /// One of another member.
+    /// Another member's message.
     Of(Forwarded),
 }
 
@@ -51,11 +53,11 @@ enum Turn {
 pub(super) struct Forwarded {
     from: Uuid,
     seqno: i64,
-    /// Its sender waits for it to come back.
+    /// Whether the sender waits for the message to come back before it forwards the next.
     acknowledge: bool,
-    /// Everything of this sender begins anew with it, since this view.
-    begins: Option<i64>,
-    /// It was meant for an earlier term of this member as the sequencer.
+    /// The view number, if the sender restarts its forwarding with this message.
+    restart_view: Option<i64>,
+    /// Whether the message was meant for an earlier term of this member as the sequencer.
     late: bool,
     payload: Body,
     receipt: Receipt,
@@ -73,18 +75,18 @@ impl Forwarded {
         }
     }
 
-    /// It has left, or will not.
+    /// Returns the message's credit, once it is sent or dropped.
     pub(super) fn settle(&self, cx: &mut Cx<'_>) {
         settle(self.consumed(), cx);
     }
 
-    /// Its payload, if that says everything about it.
+    /// Returns the payload if it fully describes the message, so that it can be part of a run.
     fn bare(&self) -> Option<&Bytes> {
         let Body::Bytes(Some(bytes)) = &self.payload else { return None };
         (!self.acknowledge && Wrapped::read(bytes)?.seqno == self.seqno).then_some(bytes)
     }
 
-    /// As everybody gets it.
+    /// Builds the ordered multicast, moving the payload into it.
     fn broadcast(&mut self) -> Message {
         let header = Sequencer::header(SequencerKind::WrappedBcast, self.seqno, self.acknowledge);
         let mut m = wire::Message::multicast(core::mem::take(&mut self.payload))
@@ -97,12 +99,12 @@ impl Forwarded {
 }
 
 impl Ordering {
-    pub(super) fn in_office(&self) -> bool {
-        self.in_office
+    pub(super) fn is_sequencer(&self) -> bool {
+        self.is_sequencer
     }
 
     pub(super) fn waiting(&self) -> usize {
-        self.turns.len()
+        self.queue.len()
     }
 
     pub(super) fn held(&self) -> usize {
@@ -110,82 +112,86 @@ impl Ordering {
     }
 
     pub(super) fn queue_own(&mut self) {
-        self.turns.push_back(Turn::Own);
+        self.queue.push_back(Slot::Own);
     }
 
-    /// The own message whose turn it was had no credit in the view before.
-    pub(super) fn own_again(&mut self) {
-        if self.in_office {
-            self.turns.push_front(Turn::Own);
+    /// Requeues this member's message that had no credit in the previous view.
+    pub(super) fn requeue_own(&mut self) {
+        if self.is_sequencer {
+            self.queue.push_front(Slot::Own);
         }
     }
 
-    /// This member orders from now on, first its own messages: so many.
+    /// Makes this member the sequencer, and queues its `own` waiting messages first.
     pub(super) fn take_over(&mut self, own: usize) {
-        self.in_office = true;
-        self.turns.extend((0..own).map(|_| Turn::Own));
+        self.is_sequencer = true;
+        self.queue.extend((0..own).map(|_| Slot::Own));
     }
 
-    /// What came before the view is ordered now.
+    /// Queues the forwards that arrived before the view.
     pub(super) fn order_held(&mut self) {
         let held = core::mem::take(&mut self.held);
-        self.turns.extend(held.into_iter().map(Turn::Of));
+        self.queue.extend(held.into_iter().map(Slot::Of));
     }
 
-    /// Another member does: who has forwarded something will forward it there.
+    /// Stops ordering and drops the queued forwards. Their senders forward them to the next
+    /// sequencer.
     pub(super) fn resign(&mut self, cx: &mut Cx<'_>) {
-        self.in_office = false;
-        for turn in core::mem::take(&mut self.turns) {
-            if let Turn::Of(f) = turn {
+        self.is_sequencer = false;
+        for slot in core::mem::take(&mut self.queue) {
+            if let Slot::Of(f) = slot {
                 f.settle(cx);
             }
         }
     }
 
-    /// This member was the sequencer of `before`, and is not any more.
+    /// Records that this member was the sequencer of `before` and has been replaced.
     pub(super) fn end_term(&mut self, before: &View) {
         self.former_clients.extend(before.members.iter().filter(|m| capabilities::is_rgroups(**m)));
     }
 
-    /// Nobody delivers what is ordered of who is not in the view.
+    /// Drops the forwards of members that are not in the view, because no member would deliver
+    /// them.
     pub(super) fn forget_leavers(&mut self, view: &View, cx: &mut Cx<'_>) {
-        self.turns.retain(|t| match t {
-            Turn::Own => true,
-            Turn::Of(f) => stays(f, view, cx),
+        self.queue.retain(|t| match t {
+            Slot::Own => true,
+            Slot::Of(f) => stays(f, view, cx),
         });
         self.held.retain(|f| stays(f, view, cx));
         self.former_clients.retain(|m| view.contains(*m));
     }
 
-    /// In this view. Members of JGroups say nothing.
+    /// Drops the forwards of the members that `view` reunites with the sequencer, until they
+    /// announce a restart. JGroups members never do, so they are exempt.
     pub(super) fn reunite(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let apart = |m: &&Uuid| capabilities::is_rgroups(**m) && view.reunites(local, **m);
-        self.begin_anew = match view.coordinator() == local {
-            true => view.members.iter().filter(apart).copied().collect(),
+        let is_reunited = |m: &&Uuid| capabilities::is_rgroups(**m) && view.reunites(local, **m);
+        self.awaiting_restart = match view.coordinator() == local {
+            true => view.members.iter().filter(is_reunited).copied().collect(),
             false => BTreeSet::new(),
         };
         self.since = view_number(view);
-        for turn in core::mem::take(&mut self.turns) {
-            match turn {
-                Turn::Of(f) if !self.counts(&f) => f.settle(cx),
-                turn => self.turns.push_back(turn),
+        for slot in core::mem::take(&mut self.queue) {
+            match slot {
+                Slot::Of(f) if !self.is_current(&f) => f.settle(cx),
+                slot => self.queue.push_back(slot),
             }
         }
         for f in core::mem::take(&mut self.held) {
-            match self.counts(&f) {
+            match self.is_current(&f) {
                 true => self.held.push_back(f),
                 false => f.settle(cx),
             }
         }
     }
 
-    /// Whether it was forwarded since its sender has come back.
-    fn counts(&mut self, f: &Forwarded) -> bool {
-        if f.begins == Some(self.since) {
-            self.begin_anew.remove(&f.from);
+    /// Returns whether `f` is current: its sender has restarted its forwarding since the merge, or
+    /// did not have to.
+    fn is_current(&mut self, f: &Forwarded) -> bool {
+        if f.restart_view == Some(self.since) {
+            self.awaiting_restart.remove(&f.from);
         }
-        !self.begin_anew.contains(&f.from)
+        !self.awaiting_restart.contains(&f.from)
     }
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
@@ -196,7 +202,7 @@ impl Ordering {
     }
 }
 
-/// As [`forwarding::begins`] has it.
+/// Returns the view's number as [`forwarding::restart_view`] represents it.
 pub(super) fn view_number(view: &View) -> i64 {
     i64::try_from(view.id.id).unwrap_or(i64::MAX)
 }
@@ -216,12 +222,12 @@ fn settle(c: Consumed, cx: &mut Cx<'_>) {
 }
 
 impl Sequencer {
-    /// Unicasts with our header.
+    /// Takes the forwards out of a batch of unicasts.
     pub(super) fn receive_forwards(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let (waited, held) = (self.ordering.waiting(), self.ordering.held());
         batch.retain(|m| {
-            if super::is_outside(m) {
+            if super::bypasses_order(m) {
                 return true;
             }
             let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return true };
@@ -238,8 +244,8 @@ impl Sequencer {
                 refuse(src, m, DropReason::Malformed, cx);
                 return false;
             };
-            let begins = forwarding::begins(m);
-            if begins.is_some() {
+            let restart_view = forwarding::restart_view(m);
+            if restart_view.is_some() {
                 self.ordering.former_clients.remove(&src);
             }
             let late = self.ordering.former_clients.contains(&src);
@@ -248,12 +254,12 @@ impl Sequencer {
                 from: src,
                 seqno,
                 acknowledge,
-                begins,
+                restart_view,
                 late,
                 payload: Body::Bytes(Some(bytes)),
                 receipt,
             };
-            // Of several in one, the last returns the credit of all.
+            // If a forward carries several messages, the last returns the credit for all.
             while let Some((first, next)) = runs::split_off_first(&mut rest) {
                 self.take_forwarded(forwarded(seqno, first, Receipt::default()), cx);
                 seqno = next;
@@ -272,12 +278,12 @@ impl Sequencer {
 
     fn take_forwarded(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         self.counters.received_forwards += 1;
-        if !self.ordering.counts(&f) {
+        if !self.ordering.is_current(&f) {
             self.counters.outdated += 1;
             f.settle(cx);
         } else if self.orders(cx.local()) {
-            self.ordering.turns.push_back(Turn::Of(f));
-        } else if self.ordering.held.len() < MOST_HELD {
+            self.ordering.queue.push_back(Slot::Of(f));
+        } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);
         } else {
             f.settle(cx);
@@ -285,11 +291,12 @@ impl Sequencer {
         }
     }
 
-    /// What came too early and was delivered meanwhile, through another sequencer, is done with.
-    /// Its sender has it too, if it is one that agrees on last messages.
+    /// Drops the held forwards that were delivered through another sequencer in the meantime, if
+    /// their sender repairs tails and so has delivered them too.
     ///
-    /// Any other sender may still need it to be ordered again, so it is kept, unless it was meant for
-    /// an earlier term. Its credit is returned anyway, because the view may never come.
+    /// Any other sender may still need the message to be ordered again, so it is kept, unless it
+    /// was meant for an earlier term. Its credit is returned anyway, because the view may never
+    /// come.
     pub(super) fn drop_held_and_delivered(&mut self, cx: &mut Cx<'_>) {
         let seen = self.delivering.seen();
         self.ordering.held.retain_mut(|f| {
@@ -302,16 +309,17 @@ impl Sequencer {
         });
     }
 
-    /// `f` had no credit to leave in the view before: it is the first in this one, if it is wanted.
-    pub(super) fn order_again(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
+    /// Requeues `f`, which had no credit in the previous view, at the front. Drops it if its sender
+    /// has left or this member is no longer the sequencer.
+    pub(super) fn requeue(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         let of_member = self.view.as_ref().is_some_and(|v| v.contains(f.from));
-        match of_member && self.ordering.in_office {
-            true => self.ordering.turns.push_front(Turn::Of(f)),
+        match of_member && self.ordering.is_sequencer {
+            true => self.ordering.queue.push_front(Slot::Of(f)),
             false => f.settle(cx),
         }
     }
 
-    /// Multicasts what waits, in turn.
+    /// Multicasts the queued messages in order.
     pub(super) fn order_waiting(&mut self, cx: &mut Cx<'_>) {
         let mut budget = Budget::of(None);
         let mut settled: Vec<Consumed> = Vec::new();
@@ -319,25 +327,25 @@ impl Sequencer {
             if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut settled, cx) {
                 continue;
             }
-            let Some(turn) = self.ordering.turns.pop_front() else { break };
-            match turn {
-                Turn::Own => {
-                    // What was taken back has left its turn behind.
+            let Some(slot) = self.ordering.queue.pop_front() else { break };
+            match slot {
+                Slot::Own => {
+                    // A withdrawn message leaves its slot in the queue.
                     let Some(m) = self.own.broadcast_next() else { continue };
                     self.counters.broadcast += 1;
                     if !budget.admits(m.length(), cx) {
-                        self.send_into_line(m, Waits::Own, cx);
+                        self.send_blocked(m, Origin::Own, cx);
                         break;
                     }
                     cx.send_down(m);
                     self.own.admitted(cx);
                 }
-                Turn::Of(mut f) => {
+                Slot::Of(mut f) => {
                     let m = f.broadcast();
                     self.counters.broadcast += 1;
                     if !budget.admits(m.length(), cx) {
                         f.payload = m.body.clone();
-                        self.send_into_line(m, Waits::Forwarded(f), cx);
+                        self.send_blocked(m, Origin::Forwarded(f), cx);
                         break;
                     }
                     cx.send_down(m);
@@ -348,7 +356,8 @@ impl Sequencer {
         settled.into_iter().for_each(|c| cx.mark_consumed(c));
     }
 
-    /// Multicasts as a row what is next and can be in one. Whether there was anything.
+    /// Multicasts the next messages as a run, as far as they qualify. Returns whether any were
+    /// sent.
     fn order_run(
         &mut self,
         budget: &mut Budget,
@@ -356,19 +365,19 @@ impl Sequencer {
         cx: &mut Cx<'_>,
     ) -> bool {
         let (mut payloads, mut bytes) = (Vec::new(), 0);
-        while let Some(turn) = self.ordering.turns.front().filter(|_| bytes < ROW) {
-            let payload = match turn {
-                Turn::Of(f) => f.bare().cloned(),
-                Turn::Own => {
+        while let Some(slot) = self.ordering.queue.front().filter(|_| bytes < MAX_RUN_BYTES) {
+            let payload = match slot {
+                Slot::Of(f) => f.bare().cloned(),
+                Slot::Own => {
                     self.own.next_bare().next().map(|own| wrap(own, &mut self.ordering.chunk))
                 }
             };
             let Some(payload) = payload.filter(|p| budget.admits(p.len(), cx)) else { break };
-            match turn {
-                Turn::Of(f) => f.add_to(settled),
-                Turn::Own => self.own.admitted(cx),
+            match slot {
+                Slot::Of(f) => f.add_to(settled),
+                Slot::Own => self.own.admitted(cx),
             }
-            self.ordering.turns.pop_front();
+            self.ordering.queue.pop_front();
             bytes += payload.len();
             payloads.push(payload);
         }
@@ -382,9 +391,9 @@ impl Sequencer {
 }
 
 fn wrap(own: Wrapped<'_>, chunk: &mut BytesMut) -> Bytes {
-    let most = Wrapped::MAX_PREFIX_LEN + own.payload.len();
-    if chunk.capacity() < most {
-        *chunk = BytesMut::with_capacity(most.max(ROW / 4));
+    let max_len = Wrapped::MAX_PREFIX_LEN + own.payload.len();
+    if chunk.capacity() < max_len {
+        *chunk = BytesMut::with_capacity(max_len.max(MAX_RUN_BYTES / 4));
     }
     own.encode(chunk);
     chunk.split().freeze()

@@ -1,7 +1,8 @@
-//! Many ordered messages at once (decision 045).
+//! Total order for message runs (decision 045).
 //!
-//! Multicasts of nothing but bytes that wait together are forwarded in one message, one behind the other, to
-//! a sequencer of this toolkit. It multicasts each by itself, as JGroups does, but they pass the layers as a row.
+//! Plain multicasts that are queued together are concatenated into one forward to an rgroups
+//! sequencer. The sequencer multicasts each separately, as JGroups does, but they pass through the
+//! layers as a run.
 
 use super::delivering::settle;
 use super::{Budget, Sequencer};
@@ -14,10 +15,11 @@ use crate::{Cx, Dir, Event, Message, MessageRun, Query, RunFlow, Uuid, wire};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
-/// What a packet needs around one payload, generously, without the cluster's name.
-const AROUND: usize = 160;
+/// An upper bound on a packet's overhead around one payload, in bytes, without the cluster name.
+const PACKET_OVERHEAD: usize = 160;
 
-/// Takes the first of several messages that were forwarded in one. Tells the number of the next.
+/// Splits off the first message of a forward, and returns it with the seqno of the next. Returns
+/// `None` if no other message follows.
 pub(super) fn split_off_first(several: &mut Bytes) -> Option<(Bytes, i64)> {
     let (_, rest) = Wrapped::split(several)?;
     let (next, length) = (Wrapped::split(rest)?.0.seqno, several.len() - rest.len());
@@ -25,21 +27,22 @@ pub(super) fn split_off_first(several: &mut Bytes) -> Option<(Bytes, i64)> {
 }
 
 impl Sequencer {
-    /// The application multicasts.
-    pub(super) fn send_run(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+    /// Handles a run of application multicasts.
+    pub(super) fn send_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         if self.view.is_none() {
             return RunFlow::Split;
         }
-        // No fragment is in a row.
+        // A run contains no fragments.
         self.refused = RefusedWhole::default();
-        for payload in row.payloads.drain(..) {
-            self.queue(Message { serial: row.serial, ..message_of(payload, false).into() }, cx);
+        for payload in run.payloads.drain(..) {
+            self.queue(Message { serial: run.serial, ..message_of(payload, false).into() }, cx);
         }
         self.pump(cx);
         RunFlow::Pass
     }
 
-    /// Forwards in one message as many as there is room and credit for. Whether there were any.
+    /// Forwards as many messages in one unicast as the packet size and the credit allow. Returns
+    /// whether any were sent.
     pub(super) fn forward_together(
         &mut self,
         to: Uuid,
@@ -49,14 +52,16 @@ impl Sequencer {
         if self.own.waiting() < 2 || !capabilities::is_rgroups(to) {
             return false;
         }
-        let most = match cx.ask_below(|reply| Query::PacketSize(reply)) {
-            Some(size) => (size as usize).saturating_sub(AROUND + cx.group().cluster.len()),
+        let max_len = match cx.ask_below(|reply| Query::PacketSize(reply)) {
+            Some(size) => {
+                (size as usize).saturating_sub(PACKET_OVERHEAD + cx.group().cluster.len())
+            }
             _ => return false,
         };
         let (mut together, mut length) = (Vec::new(), 0);
         for own in self.own.next_bare() {
             let more = own.encoded_len();
-            if length + more > most || !budget.admits(more, cx) {
+            if length + more > max_len || !budget.admits(more, cx) {
                 break;
             }
             length += more;
@@ -74,66 +79,67 @@ impl Sequencer {
         true
     }
 
-    /// A row of the sequencer becomes rows of those who sent its messages.
-    pub(super) fn receive_run(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        let Some((id, first)) = row.numbers.filter(|_| self.takes_whole(row, cx)) else {
+    /// Splits a run of the sequencer into runs by author.
+    pub(super) fn receive_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        let Some((id, first)) = run.numbers.filter(|_| self.accepts_run(run, cx)) else {
             return RunFlow::Split;
         };
-        let mut run: Option<MessageRun> = None;
-        for (mut payload, i) in row.payloads.drain(..).zip(0..) {
+        let mut current: Option<MessageRun> = None;
+        for (mut payload, i) in run.payloads.drain(..).zip(0..) {
             let Some(Wrapped { sender, seqno, payload: inner }) = Wrapped::read(&payload) else {
                 continue;
             };
             let (receipt, wrapping) =
-                (row.account.receipt(&payload), (payload.len() - inner.len()) as u32);
+                (run.account.receipt(&payload), (payload.len() - inner.len()) as u32);
             let unwanted = sender == cx.local() && self.own.is_unwanted(seqno);
-            let news = self.is_news(sender, seqno, false, false, cx);
+            let deliverable = self.accept(sender, seqno, false, false, cx);
             let continues = |r: &MessageRun| {
                 (r.src, r.account.wrapping) == (sender, wrapping)
                     && r.own_span().is_some_and(|(_, last)| last.wrapping_add(1) == seqno)
             };
-            if let Some(over) = run.take_if(|r| !news || !continues(r)) {
-                self.uniform.deliver_run(over, cx);
+            if let Some(finished) = current.take_if(|r| !deliverable || !continues(r)) {
+                self.uniform.deliver_run(finished, cx);
             }
             if unwanted {
-                cx.raise(Dir::Up, Event::skipped(row.src, first.wrapping_add(i)));
+                cx.raise(Dir::Up, Event::skipped(run.src, first.wrapping_add(i)));
             }
-            if !news {
-                settle(row.src, receipt, cx);
+            if !deliverable {
+                settle(run.src, receipt, cx);
                 continue;
             }
-            let run = run.get_or_insert_with(|| {
-                let above = self.receipt(row.src, sender, receipt);
+            let current = current.get_or_insert_with(|| {
+                let above = self.receipt(run.src, sender, receipt);
                 MessageRun {
                     numbers: Some((id, first.wrapping_add(i))),
                     account: Account {
                         pool: above.pool,
                         epoch: above.epoch,
                         wrapping,
-                        ..row.account
+                        ..run.account
                     },
-                    order: Order::By { sequencer: row.src, own: seqno },
+                    order: Order::By { sequencer: run.src, own: seqno },
                     ..MessageRun::sent(sender, Vec::new())
                 }
             });
             payload.advance(wrapping as usize);
-            run.payloads.push(payload);
+            current.payloads.push(payload);
         }
-        if let Some(last) = run {
+        if let Some(last) = current {
             self.uniform.deliver_run(last, cx);
         }
-        self.went_on(cx);
+        self.stream_advanced(cx);
         self.delivering.drop_outdated(cx);
         self.pump_after_emissions(cx);
         RunFlow::Pass
     }
 
-    /// Whether it is the next part of the order, and nothing in it has to wait for a view.
-    fn takes_whole(&self, row: &MessageRun, cx: &Cx<'_>) -> bool {
+    /// Returns whether the run continues the ordered stream and none of its messages has to wait
+    /// for a view.
+    fn accepts_run(&self, run: &MessageRun, cx: &Cx<'_>) -> bool {
         let of_member = |p: &Bytes| Wrapped::read(p).is_some_and(|w| cx.is_member(w.sender));
-        row.order == Order::Wrapped
-            && self.sequencer() == Some(row.src)
+        run.order == Order::Wrapped
+            && self.sequencer() == Some(run.src)
             && !self.delivering.waits()
-            && row.payloads.iter().all(of_member)
+            && run.payloads.iter().all(of_member)
     }
 }

@@ -1,30 +1,31 @@
-//! Which messages of a sender were delivered, by its own numbers.
+//! Duplicate detection: records the delivered messages by their author's seqnos.
 //!
-//! A member of this toolkit forwards in the order of its numbers, so the highest one says it all.
-//! In JGroups several threads of a sender may overtake each other between number and forwarding:
-//! of such a sender the last numbers are remembered one by one.
+//! An rgroups member forwards in seqno order, so its highest seqno is enough. In JGroups, the
+//! threads of a sender can overtake each other between assigning a seqno and forwarding, so its
+//! latest seqnos are recorded individually.
 
 use crate::types::capabilities;
 use crate::{Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 
-/// Members that left are remembered too: they may come back with what was delivered before.
-const MOST_FORMER: usize = 256;
+/// Maximum number of departed members remembered. They may return and forward delivered messages
+/// again.
+const MAX_FORMER: usize = 256;
 
-/// All senders.
+/// The delivered seqnos of all senders.
 #[derive(Debug)]
 pub(super) struct Seen {
     window: usize,
-    senders: BTreeMap<Uuid, Numbers>,
-    /// Those that are not in the view, the one that left first in front.
+    senders: BTreeMap<Uuid, Seqnos>,
+    /// The senders that are not in the view, in order of departure.
     former: VecDeque<Uuid>,
 }
 
-/// The numbers of one sender.
+/// The delivered seqnos of one sender.
 #[derive(Debug)]
-struct Numbers {
+struct Seqnos {
     highest: i64,
-    /// Whether `highest`, the one before it and so on were delivered; empty where they come in
+    /// Element `i` records whether `highest - i` was delivered. Empty for a sender that forwards in
     /// order.
     last: VecDeque<bool>,
 }
@@ -35,55 +36,55 @@ impl Seen {
         Self { window, senders: BTreeMap::new(), former: VecDeque::new() }
     }
 
-    /// Whether this number was delivered, or is so far back that it must have been.
+    /// Returns whether `seqno` was delivered, or is so old that it must have been.
     pub(super) fn has(&self, sender: Uuid, seqno: i64) -> bool {
-        let Some(numbers) = self.senders.get(&sender) else { return false };
-        if seqno > numbers.highest {
+        let Some(seqnos) = self.senders.get(&sender) else { return false };
+        if seqno > seqnos.highest {
             return false;
         }
-        match numbers.last.is_empty() {
+        match seqnos.last.is_empty() {
             true => true,
-            false => usize::try_from(numbers.highest.wrapping_sub(seqno))
+            false => usize::try_from(seqnos.highest.wrapping_sub(seqno))
                 .ok()
-                .and_then(|back| numbers.last.get(back).copied())
-                .unwrap_or(numbers.last.len() >= self.window),
+                .and_then(|back| seqnos.last.get(back).copied())
+                .unwrap_or(seqnos.last.len() >= self.window),
         }
     }
 
-    /// This number is delivered now; `false` if it was before.
+    /// Records the delivery of `seqno`. Returns false if it is a duplicate.
     pub(super) fn note(&mut self, sender: Uuid, seqno: i64) -> bool {
         let in_order = capabilities::is_rgroups(sender);
-        if in_order && let Some(numbers) = self.senders.get_mut(&sender) {
-            let before = numbers.highest;
-            numbers.highest = before.max(seqno);
+        if in_order && let Some(seqnos) = self.senders.get_mut(&sender) {
+            let before = seqnos.highest;
+            seqnos.highest = before.max(seqno);
             return seqno > before;
         }
         if self.has(sender, seqno) {
             return false;
         }
-        let fresh = Numbers { highest: seqno, last: VecDeque::new() };
-        let numbers = self.senders.entry(sender).or_insert(fresh);
+        let fresh = Seqnos { highest: seqno, last: VecDeque::new() };
+        let seqnos = self.senders.entry(sender).or_insert(fresh);
         if in_order {
             return true;
         }
-        let ahead = if numbers.last.is_empty() { 1 } else { seqno.saturating_sub(numbers.highest) };
+        let ahead = if seqnos.last.is_empty() { 1 } else { seqno.saturating_sub(seqnos.highest) };
         if ahead > 0 {
             let steps = usize::try_from(ahead).unwrap_or(usize::MAX).min(self.window);
-            (1..steps).for_each(|_| numbers.last.push_front(false));
-            numbers.last.push_front(true);
-            numbers.last.truncate(self.window);
-            numbers.highest = seqno;
+            (1..steps).for_each(|_| seqnos.last.push_front(false));
+            seqnos.last.push_front(true);
+            seqnos.last.truncate(self.window);
+            seqnos.highest = seqno;
         } else if let Ok(back) = usize::try_from(ahead.unsigned_abs()) {
-            // Further back than anything that was seen of this sender so far.
-            if back >= numbers.last.len() {
-                numbers.last.resize(back + 1, false);
+            // The seqno may be older than any recorded for this sender.
+            if back >= seqnos.last.len() {
+                seqnos.last.resize(back + 1, false);
             }
-            numbers.last[back] = true;
+            seqnos.last[back] = true;
         }
         true
     }
 
-    /// The members are these.
+    /// Updates the departed members for a new view, and forgets the oldest beyond the limit.
     pub(super) fn enter(&mut self, view: &View) {
         self.former.retain(|m| !view.contains(*m));
         for m in self.senders.keys() {
@@ -91,7 +92,7 @@ impl Seen {
                 self.former.push_back(*m);
             }
         }
-        while self.former.len() > MOST_FORMER {
+        while self.former.len() > MAX_FORMER {
             if let Some(m) = self.former.pop_front() {
                 self.senders.remove(&m);
             }
@@ -106,7 +107,7 @@ mod tests {
     use crate::testing::solo::id;
 
     #[test]
-    fn of_members_of_this_toolkit_everything_up_to_the_highest_was_delivered() {
+    fn highest_seqno_covers_all_of_an_rgroups_member() {
         let mut seen = Seen::new(10);
         assert!(seen.note(tagged(1), 5) && seen.note(tagged(1), 7));
         assert!([5, 6, 7, i64::MIN].iter().all(|n| seen.has(tagged(1), *n)));
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_others_may_overtake_each_other() {
+    fn jgroups_seqnos_may_arrive_out_of_order() {
         let mut seen = Seen::new(10);
         for n in [5, 7, 3, 6, 4] {
             assert!(seen.note(id(1), n), "{n}");
@@ -124,25 +125,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_further_back_than_the_table_counts_as_delivered() {
+    fn seqnos_older_than_the_table_count_as_delivered() {
         let mut seen = Seen::new(4);
         assert!((1..=10).all(|n| seen.note(id(1), n)));
-        assert!(seen.note(id(1), i64::MAX), "a leap forgets what was before");
+        assert!(seen.note(id(1), i64::MAX), "a jump evicts earlier seqnos");
         assert!(!seen.note(id(1), 11));
         assert!(seen.note(id(1), i64::MAX - 3) && !seen.note(id(1), i64::MAX - 4));
     }
 
     #[test]
-    fn a_member_that_comes_back_is_remembered_and_many_that_left_are_not() {
+    fn departed_members_are_remembered_up_to_a_limit() {
         let mut seen = Seen::new(4);
         seen.note(tagged(1), 5);
         seen.enter(&View::new(1, tagged(9), [tagged(9)]));
         assert!(!seen.note(tagged(1), 5));
-        for n in 100..100 + MOST_FORMER as u64 {
+        for n in 100..100 + MAX_FORMER as u64 {
             seen.note(tagged(n), 1);
         }
         seen.enter(&View::new(2, tagged(9), [tagged(9)]));
-        assert_eq!(seen.senders.len(), MOST_FORMER);
+        assert_eq!(seen.senders.len(), MAX_FORMER);
         assert!(!seen.has(tagged(1), 5));
     }
 }

@@ -1,7 +1,9 @@
-//! What a sequencer orders while a view waits leaves after that view, in which another member may order.
+//! Voids messages that a sequencer ordered during a view change. They are sent after the new view,
+//! which may have another sequencer.
 //!
-//! It has been paid for, so it travels, and its receivers return the credit. But it is marked: a member that still
-//! has the view before would take it for the order. Its senders forward it to the next sequencer.
+//! They have been charged, so they are still sent and their receivers return the credit. They are
+//! marked as void, because a member that is still in the previous view would otherwise deliver
+//! them. Their authors forward them to the next sequencer.
 
 use super::Sequencer;
 use super::delivering::origin;
@@ -11,13 +13,15 @@ use crate::wire::header::{Sequencer2Header, SequencerKind};
 use crate::wire::{Body, Header, ProtId};
 use crate::{Cx, View, wire};
 
-/// The kind of header, beside those that SEQUENCER2 has.
+/// The header type of a void message, in addition to SEQUENCER2's own types.
 const VOID: u8 = 4;
 
-/// Marks a multicast that has waited for the installed view, if it is such a one.
+/// Marks a multicast that waited for the installed view as void, if this member ordered it and the
+/// view has replaced this member as the sequencer or reunited it with the author.
 pub(crate) fn void_if_relieved(m: &mut wire::Message, cx: &Cx<'_>) {
     let members = cx.group().members();
-    // An author that a merge brings back forwards the message again, unless its side has delivered it.
+    // An author that a merge brings back forwards the message again, unless its partition has
+    // delivered it.
     let reunited =
         |author| cx.group().view.as_ref().is_some_and(|v| v.reunites(cx.local(), author));
     if let Some((author, _)) = origin(cx.local(), m)
@@ -33,9 +37,9 @@ pub(super) fn is_void(m: &wire::Message) -> bool {
     matches!(m.headers.get(ProtId::SEQUENCER2), Some(Header::Sequencer2(h)) if h.kind == VOID)
 }
 
-/// Multicasts a void message that ends the term of this member, which `view` has relieved as the
-/// sequencer. Members that installed `view` first hold its last messages, because they cannot tell
-/// them from early messages of a later term.
+/// Multicasts a void message that ends the term of this member, which `view` has replaced as the
+/// sequencer. Members that installed `view` first hold its last messages, because they cannot
+/// distinguish them from early messages of a later term.
 pub(super) fn announce_end_of_term(view: &View, cx: &mut Cx<'_>) {
     if view.members.iter().all(|m| capabilities::is_rgroups(*m)) {
         cx.send_down(end_of_term(view_number(view)));
@@ -50,7 +54,7 @@ fn end_of_term(view: i64) -> wire::Message {
         .with_header(ProtId::SEQUENCER2, Header::Sequencer2(header))
 }
 
-/// Whether `m` says that its sender's term ended with `installed` or an earlier view.
+/// Returns whether `m` announces that its sender's term ended with `installed` or an earlier view.
 pub(super) fn ends_term(m: &wire::Message, installed: &View) -> bool {
     matches!(m.headers.get(ProtId::SEQUENCER2), Some(Header::Sequencer2(h))
         if h.kind == VOID && (1..=view_number(installed)).contains(&h.seqno))

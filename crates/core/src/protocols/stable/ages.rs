@@ -1,12 +1,14 @@
-//! How long the oldest multicast of each sender has not been stable. What is known exactly is when
-//! the first one after a stability, or after our own last report, came; so an age is never too low,
-//! and too high by at most the time between two reports.
+//! Tracks the age of each sender's oldest unstable multicast.
+//!
+//! Exact arrival times are recorded only for the first multicast after a stability or after this
+//! member's last report. An age is therefore never too low, and too high by at most the time
+//! between two reports.
 
 use crate::stack::query::Unstable;
 use crate::{ReferenceDigest, Time, Uuid, View};
 use alloc::collections::BTreeMap;
 
-/// Per sender, what is not stable.
+/// The unstable multicasts of each sender.
 #[derive(Debug, Default)]
 pub(super) struct Ages(BTreeMap<Uuid, Age>);
 
@@ -15,13 +17,14 @@ struct Age {
     oldest: i64,
     since: Time,
     highest: i64,
-    /// The first that came after our last report, and when; `None` until one came.
+    /// The sequence number and arrival time of the first multicast after the last report, if one
+    /// has arrived.
     newer: Option<(i64, Time)>,
     reported: bool,
 }
 
 impl Ages {
-    /// Multicasts of `sender` with these numbers came in.
+    /// Records the arrival of multicasts `lowest..=highest` from `sender`.
     pub(super) fn seen(&mut self, sender: Uuid, lowest: i64, highest: i64, now: Time) {
         let fresh = || Age { oldest: lowest, since: now, highest, newer: None, reported: false };
         let age = self.0.entry(sender).or_insert_with(fresh);
@@ -32,14 +35,14 @@ impl Ages {
         }
     }
 
-    /// We have reported what came so far.
+    /// Records that all multicasts so far have been reported.
     pub(super) fn reported(&mut self) {
         for age in self.0.values_mut() {
             age.reported = true;
         }
     }
 
-    /// So much is stable.
+    /// Records that the multicasts up to `digest` are stable.
     pub(super) fn stable(&mut self, view: &View, digest: &ReferenceDigest) {
         for (m, pair) in view.members.iter().zip(digest.pairs()) {
             let upto = pair.delivered;
@@ -55,12 +58,12 @@ impl Ages {
         }
     }
 
-    /// Only these are members now.
+    /// Forgets the senders that are not in `view`.
     pub(super) fn keep(&mut self, view: &View) {
         self.0.retain(|m, _| view.contains(*m));
     }
 
-    /// The one that waits longest.
+    /// Returns the oldest unstable multicast.
     pub(super) fn oldest(&self) -> Option<Unstable> {
         let of =
             |(m, age): (&Uuid, &Age)| Unstable { sender: *m, oldest: age.oldest, since: age.since };
@@ -87,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_all_stable_has_no_age() {
+    fn stable_messages_have_no_age() {
         let mut ages = Ages::default();
         ages.seen(id(1), 1, 3, at(1));
         stable_up_to(&mut ages, 3);
@@ -95,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_is_as_old_as_the_first_that_came() {
+    fn remaining_messages_keep_the_first_arrival_time() {
         let mut ages = Ages::default();
         ages.seen(id(1), 1, 3, at(1));
         ages.seen(id(1), 4, 5, at(9));
@@ -104,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_after_the_report_is_younger() {
+    fn messages_after_a_report_get_their_own_age() {
         let mut ages = Ages::default();
         ages.seen(id(1), 1, 3, at(1));
         ages.reported();

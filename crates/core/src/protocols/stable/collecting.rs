@@ -1,5 +1,7 @@
-//! The coordinator's part: collecting reports, telling what is stable, and telling it again to those
-//! who seem not to know. The last of these any member can do that has heard it.
+//! The coordinator's role: collects reports and distributes the stability vector.
+//!
+//! The vector is resent to members that appear to have missed it. Any member that has the vector
+//! can resend it.
 
 use super::form::Form;
 use super::round::Round;
@@ -11,7 +13,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 impl Stable {
-    /// At the coordinator: a member has reported, building on vector `base`.
+    /// Adds the vote of `by`, based on vector `base`, and completes the round if it was the last.
+    /// Coordinator only.
     pub(super) fn vote(
         &mut self,
         view: &View,
@@ -24,8 +27,8 @@ impl Stable {
         if !round.vote(rank, base, digest) || !round.is_complete() {
             return;
         }
-        // The round ends before the result leaves: a report that arrives meanwhile belongs to the
-        // next one (JGRP-1638).
+        // Start the next round before sending the result, so that a report that arrives in the
+        // meantime counts towards it (JGRP-1638).
         let round = core::mem::replace(round, Round::new(view.members.len()));
         self.held_back = round.held_back(&view.members);
         let Some(stable) = round.result(view) else { return };
@@ -37,7 +40,7 @@ impl Stable {
         self.agreed(view, &stable, cx);
     }
 
-    /// Tells all the others what is stable.
+    /// Sends the stability vector to all other members.
     fn send_result(
         &mut self,
         view: &View,
@@ -55,7 +58,7 @@ impl Stable {
                 cx.send_down(m);
             }
             Form::Reference => {
-                // Reports build on one of two vectors, or on none.
+                // Cache the payloads by base: reports use one of two vectors, or none.
                 let mut payloads: Vec<(u64, Bytes)> = Vec::new();
                 let local = cx.local();
                 let others = view.members.iter().enumerate().filter(|(_, m)| **m != local);
@@ -82,11 +85,11 @@ impl Stable {
         self.counters.digest_bytes += m.length() as u64;
     }
 
-    /// A member repeats its report, which built on vector `base`: the result may have been lost on
-    /// the way to it, or the round waits for somebody, who may be this member.
-    fn help(&mut self, view: &View, from: Uuid, base: u64, cx: &mut Cx<'_>) {
+    /// Handles a repeated report, based on vector `base`. Either the member missed the last result,
+    /// or the round is waiting for a vote, possibly this member's.
+    fn handle_repeated_report(&mut self, view: &View, from: Uuid, base: u64, cx: &mut Cx<'_>) {
         if self.form == Form::Named || base != self.vectors.number() {
-            self.tell_again(view, from, base, cx);
+            self.resend_vector(view, from, base, cx);
         }
         let own = view.rank(cx.local());
         if own.is_some_and(|rank| self.round.as_ref().is_some_and(|r| !r.has_voted(rank))) {
@@ -94,8 +97,8 @@ impl Stable {
         }
     }
 
-    /// Sends a member the last vector once more, as what changed since `base` if that is kept.
-    pub(super) fn tell_again(&mut self, view: &View, to: Uuid, base: u64, cx: &mut Cx<'_>) {
+    /// Resends the last vector to `to`, as a delta against `base` if that is still retained.
+    pub(super) fn resend_vector(&mut self, view: &View, to: Uuid, base: u64, cx: &mut Cx<'_>) {
         let recently = |at: &Time| cx.now.since(*at) < RESEND_PAUSE;
         let Some(last) = self.vectors.last() else { return };
         if self.resent_at.get(&to).is_some_and(recently) {
@@ -116,24 +119,23 @@ impl Stable {
             }
         };
         self.resent_at.insert(to, cx.now);
-        self.counters.told_again += 1;
+        self.counters.vectors_resent += 1;
         self.counters.digest_bytes += m.length() as u64;
         cx.send_down(m);
     }
 
-    /// `from` asks for multicasts that are gone here, because everybody had delivered them. Between
-    /// members that understand it the vector says so; a JGroups member gets no answer, as from its
-    /// like.
+    /// Handles a request from `from` for multicasts that were purged as stable. If the view uses
+    /// the reference format, replies with the last vector. Otherwise sends no reply, like JGroups.
     pub(super) fn answer_late_request(&mut self, from: Uuid, cx: &mut Cx<'_>) {
         self.counters.asked_for_stable += 1;
         let Some(view) = self.view.clone() else { return };
         if self.form == Form::Reference && view.contains(from) {
-            self.tell_again(&view, from, 0, cx);
+            self.resend_vector(&view, from, 0, cx);
         }
     }
 
-    /// A member has reported, building on vector `base`.
-    pub(super) fn take_report(
+    /// Handles a report from `from`, based on vector `base`.
+    pub(super) fn handle_report(
         &mut self,
         view: &View,
         from: Uuid,
@@ -144,7 +146,7 @@ impl Stable {
         self.counters.reports_received += 1;
         let voted = |rank| self.round.as_ref().is_some_and(|r| r.has_voted(rank));
         match view.rank(from).is_some_and(voted) {
-            true => self.help(view, from, base, cx),
+            true => self.handle_repeated_report(view, from, base, cx),
             false => self.vote(view, from, base, digest, cx),
         }
     }

@@ -1,6 +1,8 @@
-//! The two forms in which reports and results travel: JGroups' own, an object that names all members,
-//! and, where every member of the view understands it, numbers alone (see `StablePayload` of the wire
-//! crate), which go from one member to one other and never to the group.
+//! The two wire formats of reports and results.
+//!
+//! The JGroups format is a digest object that names all members. The reference format
+//! (`StablePayload` in the wire crate) contains only numbers. It is used if every member of the
+//! view supports it, and is always sent by unicast.
 
 use crate::types::capabilities;
 use crate::wire::header::{StableHeader, StableKind};
@@ -10,50 +12,51 @@ use crate::wire::{
 use crate::{Digest, Message, ReferenceDigest, Uuid, View, wire};
 use bytes::Bytes;
 
-/// How the members of a view report.
+/// The wire format used in a view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Form {
-    /// As JGroups does.
+    /// The JGroups format, which names each member.
     #[default]
     Named,
-    /// By reference to the view.
+    /// The rgroups format, which identifies members by their rank in the view.
     Reference,
 }
 
 impl Form {
-    /// The form of a view: a question that all its members answer alike.
+    /// Returns the format for `view`. It depends only on the view, so all members choose the same
+    /// one.
     pub(super) fn of(view: &View) -> Self {
-        match view.members.iter().all(|m| capabilities::refers_to_views(*m)) {
+        match view.members.iter().all(|m| capabilities::has_reference_digests(*m)) {
             true => Form::Reference,
             false => Form::Named,
         }
     }
 }
 
-/// What a message of STABLE says.
+/// A decoded STABLE message.
 #[derive(Debug)]
-pub(super) enum Said {
-    /// A report in JGroups' form.
+pub(super) enum Decoded {
+    /// A report in the JGroups format.
     NamedReport(ReferenceDigest),
-    /// A result in JGroups' form.
+    /// A result in the JGroups format.
     NamedResult(ReferenceDigest),
-    /// A report by reference.
+    /// A report in the reference format.
     Report(Changes),
-    /// A result by reference.
+    /// A result in the reference format, with its vector number.
     Vector(u64, Changes),
-    /// A payload that only later versions understand.
+    /// A payload kind from a later version.
     Unknown,
 }
 
-/// Reads a message that named `view`; `None` if it makes no sense.
-pub(super) fn read(kind: StableKind, m: &Message, view: &View) -> Option<Said> {
+/// Decodes a message whose header names `view`. Returns `None` if it is malformed.
+pub(super) fn read(kind: StableKind, m: &Message, view: &View) -> Option<Decoded> {
     if let Some(bytes) = m.body.as_bytes() {
         return match StablePayloadKind::of(bytes) {
-            None => Some(Said::Unknown),
+            None => Some(Decoded::Unknown),
             Some(_) => match (kind, StablePayload::from_bytes(bytes.clone()).ok()?) {
-                (StableKind::Gossip, StablePayload::Report(c)) => Some(Said::Report(c)),
+                (StableKind::Gossip, StablePayload::Report(c)) => Some(Decoded::Report(c)),
                 (StableKind::Stability, StablePayload::Vector { number, changes }) => {
-                    Some(Said::Vector(number, changes))
+                    Some(Decoded::Vector(number, changes))
                 }
                 (StableKind::Gossip | StableKind::Stability, _) => None,
             },
@@ -64,8 +67,8 @@ pub(super) fn read(kind: StableKind, m: &Message, view: &View) -> Option<Said> {
     let digest = Digest::from_wire(digest).filter(|d| d.len() == view.members.len())?;
     let digest = ReferenceDigest::of(view, &digest)?;
     Some(match kind {
-        StableKind::Gossip => Said::NamedReport(digest),
-        StableKind::Stability => Said::NamedResult(digest),
+        StableKind::Gossip => Decoded::NamedReport(digest),
+        StableKind::Stability => Decoded::NamedResult(digest),
     })
 }
 
@@ -75,7 +78,7 @@ fn header(kind: StableKind, view: &View) -> Header {
     Header::Stable(StableHeader { kind, view: Some(view.id.to_wire()) })
 }
 
-/// A digest as JGroups writes it.
+/// Builds a message in the JGroups format.
 pub(super) fn named(kind: StableKind, view: &View, digest: &Digest) -> wire::Message {
     let object = Object::Digest { mutable: true, digest: digest.to_wire() };
     let flags = match kind {
@@ -87,7 +90,7 @@ pub(super) fn named(kind: StableKind, view: &View, digest: &Digest) -> wire::Mes
         .with_header(ProtId::STABLE, header(kind, view))
 }
 
-/// A payload of ours, to one member.
+/// Builds a unicast in the reference format.
 pub(super) fn by_reference(
     to: Uuid,
     kind: StableKind,
@@ -99,12 +102,12 @@ pub(super) fn by_reference(
         .with_header(ProtId::STABLE, header(kind, view))
 }
 
-/// The payload of a result.
+/// Encodes the payload of a result.
 pub(super) fn vector(number: u64, changes: Changes) -> Bytes {
     StablePayload::Vector { number, changes }.to_bytes()
 }
 
-/// The payload of a report.
+/// Encodes the payload of a report.
 pub(super) fn report(changes: Changes) -> Bytes {
     StablePayload::Report(changes).to_bytes()
 }

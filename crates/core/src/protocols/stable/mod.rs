@@ -1,17 +1,21 @@
-//! STABLE: agrees on what everybody has delivered, so that it can be purged.
+//! Agreement on the multicasts that all members have delivered, so that they can be purged (JGroups
+//! `STABLE`).
 //!
-//! Every member reports its digest to the coordinator, now and then and whenever `max_bytes` of
-//! multicasts came in. When all members of the view have reported, the coordinator tells everybody the
-//! least delivered and the highest received numbers, the *stability vector*, and everybody purges.
-//! Reports and results of another view are ignored on both sides, and a view begins a new round.
+//! Every member reports its digest to the coordinator at random intervals, and whenever it has
+//! received `max_bytes` of multicasts. Once all members of the view have reported, the coordinator
+//! distributes the *stability vector*: the lowest delivered and the highest received sequence
+//! number of each sender. All members then purge their windows. Reports and results for another
+//! view are ignored, and each view starts a new round.
 //!
-//! Where all members of the view understand it, a report is numbers alone, as what changed since a
-//! vector that it names ([`vectors`]), and the vector goes to each member by itself, as what changed
-//! since the one that the member's report named; else both travel as JGroups writes them ([`form`]).
+//! If all members of the view support it, a report contains only sequence numbers, as a delta
+//! against a numbered vector ([`vectors`]). The new vector is then unicast to each member, as a
+//! delta against the base of that member's report. Otherwise both use the JGroups format
+//! ([`form`]).
 //!
-//! Nothing here is reliable: a report by volume is repeated until something became stable, at once
-//! and every second while the own window is full. Whoever repeats a report, names a vector that is
-//! not kept any more, or asks for messages that are stable, is sent the last vector again.
+//! STABLE messages are unreliable. A report triggered by volume is repeated until a stability
+//! follows. While the send window is full, a member reports immediately and then every second. The
+//! last vector is resent to a member that repeats a report, uses a base that is no longer retained,
+//! or requests stable messages.
 
 mod ages;
 mod collecting;
@@ -37,18 +41,20 @@ use ages::Ages;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use form::{Form, Said};
+use form::{Decoded, Form};
 use round::Round;
-use vectors::{Unreadable, Vectors};
+use vectors::{DeltaError, Vectors};
 
 crate::attributes! {
-    /// Agreement on what is delivered everywhere (JGroups `STABLE`).
+    /// Agreement on the multicasts that all members have delivered, so that they can be purged
+    /// (JGroups `STABLE`).
     pub struct StableConfig for "STABLE" {
-        /// The average time between two reports; the times are random between 0 and twice this.
-        /// 0: no reports by time. Default 50 s.
+        /// Average time between periodic reports. Each interval is random, between 0 and twice this
+        /// value; 0 disables periodic reports. Default 50 s.
         desired_avg_gossip: Duration = Duration::from_secs(50),
-        /// Report after so many bytes of multicast payload (at least 128 a message), own messages
-        /// included; 0: no reports by volume. Memory for messages that are not stable follows from it. Default 4 MB.
+        /// Bytes of multicast payload after which a member reports, including its own multicasts
+        /// and counting at least 128 bytes per message. This determines the memory used for
+        /// unstable messages; 0 disables reports by volume. Default 4 MB.
         max_bytes: ByteSize = ByteSize(4_000_000),
     }
 }
@@ -56,36 +62,37 @@ crate::attributes! {
 const GOSSIP: TimerKey = TimerKey(1);
 const REPEAT: TimerKey = TimerKey(2);
 const VOLUME: TimerKey = TimerKey(3);
-/// A report by volume that no stability followed is repeated after this, doubling.
+/// Initial delay before a report by volume is repeated if no stability follows. It doubles with
+/// each repetition.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// The longest pause between two repetitions.
-const LONGEST_PAUSE: Duration = Duration::from_secs(16);
-/// A member whose own window is still full after a result reports again after this.
-const PRESSED_PAUSE: Duration = Duration::from_millis(100);
-/// A member is sent the last result again at most this often.
+/// Maximum delay between repetitions of a report.
+const MAX_PAUSE: Duration = Duration::from_secs(16);
+/// Delay before the next report if the send window is still full after a result.
+const WINDOW_FULL_PAUSE: Duration = Duration::from_millis(100);
+/// Minimum time between two resends of the last result to the same member.
 const RESEND_PAUSE: Duration = Duration::from_millis(500);
 
-/// The layer.
+/// The stability layer (JGroups `STABLE`).
 #[derive(Debug)]
 pub struct Stable {
     config: StableConfig,
     view: Option<Arc<View>>,
     form: Form,
     suspensions: Suspensions,
-    /// Multicast payload since the last stability or report by volume.
+    /// Multicast payload bytes since the last stability or report by volume.
     bytes: u64,
-    /// The same, since the first report that the next stability can rest on.
+    /// Multicast payload bytes since the earliest report that the next stability can be based on.
     since_vote: Option<u64>,
-    /// The pause before the report by volume is repeated once more.
+    /// The delay before the next repetition of the report by volume.
     pause: Duration,
-    /// The own window is full: nothing can be sent until something is stable.
-    pressed: bool,
-    /// At the coordinator: the running round.
+    /// Whether the send window is full, so that multicasts wait for stability.
+    window_full: bool,
+    /// The current round (coordinator only).
     round: Option<Round>,
     held_back: Vec<HeldBack>,
     vectors: Vectors,
     ages: Ages,
-    /// When members were sent the last vector again.
+    /// When the last vector was most recently resent to each member.
     resent_at: BTreeMap<Uuid, Time>,
     counters: Counters,
 }
@@ -96,23 +103,23 @@ struct Counters {
     reports_received: u64,
     stability_sent: u64,
     stability_received: u64,
-    /// Of the reports sent: as JGroups writes them, whole, and as what changed.
+    /// The reports sent by format: JGroups (this field), full and delta.
     named_reports: u64,
     whole_reports: u64,
     delta_reports: u64,
-    /// Bytes of the digests in reports and results that were sent.
+    /// Total size of the digests in sent reports and results, in bytes.
     digest_bytes: u64,
     view_mismatch: u64,
     unknown_base: u64,
     unknown_payload: u64,
     malformed: u64,
-    told_again: u64,
+    vectors_resent: u64,
     asked_for_stable: u64,
     incomplete: u64,
 }
 
 impl Stable {
-    /// The layer with this configuration.
+    /// Creates the layer.
     #[must_use]
     pub fn new(config: StableConfig) -> Self {
         Self {
@@ -123,7 +130,7 @@ impl Stable {
             bytes: 0,
             since_vote: None,
             pause: REPEAT_AFTER,
-            pressed: false,
+            window_full: false,
             round: None,
             held_back: Vec::new(),
             vectors: Vectors::default(),
@@ -147,8 +154,8 @@ impl Stable {
         self.suspensions.hold(now)
     }
 
-    /// Forgets all votes: those from before a suspension may be older than what was promised
-    /// meanwhile.
+    /// Discards all votes. Votes from before a suspension may be older than the guarantees given
+    /// during it.
     fn begin_round(&mut self) {
         if let (Some(round), Some(view)) = (&mut self.round, &self.view) {
             *round = Round::new(view.members.len());
@@ -163,8 +170,8 @@ impl Stable {
         }
     }
 
-    /// Counts multicast payload that came in, or left without coming back. True if there is enough
-    /// for a report.
+    /// Counts multicast payload that was received, or sent without loopback. Returns whether a
+    /// report by volume is due.
     fn count(&mut self, bytes: u64) -> bool {
         self.bytes += bytes;
         if let Some(since) = &mut self.since_vote {
@@ -173,7 +180,8 @@ impl Stable {
         self.is_due()
     }
 
-    /// Multicasts with these numbers, lowest and highest, came in.
+    /// Records received multicasts, given their lowest and highest sequence numbers, and reports if
+    /// the volume is reached.
     fn seen(&mut self, from: Uuid, numbers: Option<(i64, i64)>, bytes: u64, cx: &mut Cx<'_>) {
         if let Some((lowest, highest)) = numbers {
             self.ages.seen(from, lowest, highest, cx.now);
@@ -184,13 +192,14 @@ impl Stable {
     }
 
     fn is_due(&self) -> bool {
-        let most = self.config.max_bytes.0;
-        most > 0 && self.bytes >= most
+        let limit = self.config.max_bytes.0;
+        limit > 0 && self.bytes >= limit
     }
 
     fn report_volume(&mut self, cx: &mut Cx<'_>) {
         if self.is_suspended(cx.now) {
-            // Senders may stand still until it is made, and then nothing else comes to remind of it.
+            // Retry by timer. Senders may be blocked until this report is sent, so no further
+            // traffic would trigger it.
             return cx.arm(VOLUME, cx.now + REPEAT_AFTER);
         }
         self.bytes = 0;
@@ -199,14 +208,14 @@ impl Stable {
         self.report(cx);
     }
 
-    /// Reports what was delivered here: a vote for the coordinator.
+    /// Sends this member's digest to the coordinator as its vote.
     fn report(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         if self.is_suspended(cx.now) {
             return;
         }
         let Some(digest) = Self::own_digest(&view, cx) else {
-            // Windows and view do not match yet; the next report will tell.
+            // The windows do not match the view yet, so wait for the next report.
             self.counters.incomplete += 1;
             return;
         };
@@ -238,13 +247,14 @@ impl Stable {
         cx.send_down(m);
     }
 
-    /// The marks of the members of `view`; `None` if one is missing.
+    /// Returns the local digest for the members of `view`, or `None` if a window is missing.
     fn own_digest(view: &View, cx: &Cx<'_>) -> Option<ReferenceDigest> {
         let all = cx.ask_below(|reply| Query::Digest(reply))?;
         ReferenceDigest::of(view, &all)
     }
 
-    /// All members of the view have delivered this. What came after the own vote is not in it.
+    /// Applies a stability vector. Bytes received after this member's vote are not covered by it
+    /// and count towards the next report.
     fn agreed(&mut self, view: &View, stable: &ReferenceDigest, cx: &mut Cx<'_>) {
         let Some(full) = stable.resolve(view) else { return };
         self.bytes = self.since_vote.take().unwrap_or(0);
@@ -255,23 +265,23 @@ impl Stable {
             cx.raise(Dir::Up, StabilityEvent::StableEverywhere(full.clone()));
         }
         cx.raise(Dir::Down, StabilityEvent::Stable(full));
-        // The timer fires after the windows were purged.
+        // The timer fires after the windows have been purged.
         if self.is_due() {
             cx.arm(VOLUME, cx.now);
-        } else if self.pressed {
-            cx.arm(VOLUME, cx.now + PRESSED_PAUSE);
+        } else if self.window_full {
+            cx.arm(VOLUME, cx.now + WINDOW_FULL_PAUSE);
         }
     }
 
-    /// The own window is full, or has room again.
-    fn press(&mut self, full: bool, cx: &mut Cx<'_>) {
-        self.pressed = full;
+    /// Records whether the send window is full, and triggers a report if it is.
+    fn set_window_full(&mut self, full: bool, cx: &mut Cx<'_>) {
+        self.window_full = full;
         if full {
             cx.arm(VOLUME, cx.now);
         }
     }
 
-    /// A report or a result arrived from another member.
+    /// Handles a report or result from another member.
     fn receive(&mut self, from: Uuid, header: &StableHeader, m: &Message, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone().filter(|_| !self.is_suspended(cx.now)) else {
             return cx.drop_from_peer(DropReason::Stale, Some(from));
@@ -287,25 +297,25 @@ impl Stable {
         let coordinator = view.coordinator();
         let (collects, is_member) = (coordinator == cx.local(), view.contains(from));
         match form::read(header.kind, m, &view) {
-            Some(Said::NamedReport(digest)) if collects && is_member => {
-                self.take_report(&view, from, 0, &digest, cx);
+            Some(Decoded::NamedReport(digest)) if collects && is_member => {
+                self.handle_report(&view, from, 0, &digest, cx);
             }
-            Some(Said::Report(changes)) if collects && is_member => {
+            Some(Decoded::Report(changes)) if collects && is_member => {
                 match self.vectors.read(&changes, &view) {
-                    Ok(digest) => self.take_report(&view, from, changes.base(), &digest, cx),
-                    Err(Unreadable::UnknownBase) => {
+                    Ok(digest) => self.handle_report(&view, from, changes.base(), &digest, cx),
+                    Err(DeltaError::UnknownBase) => {
                         self.counters.unknown_base += 1;
-                        self.tell_again(&view, from, 0, cx);
+                        self.resend_vector(&view, from, 0, cx);
                     }
-                    Err(Unreadable::Nonsense) => self.malformed(from, cx),
+                    Err(DeltaError::Malformed) => self.malformed(from, cx),
                 }
             }
-            Some(Said::NamedResult(digest)) if from == coordinator => {
+            Some(Decoded::NamedResult(digest)) if from == coordinator => {
                 self.counters.stability_received += 1;
                 self.agreed(&view, &digest, cx);
             }
-            // Whoever has a vector may tell it; what it says was true when it was made, and stays so.
-            Some(Said::Vector(number, changes)) if is_member && !collects => {
+            // Any member may forward a vector, because stable messages remain stable.
+            Some(Decoded::Vector(number, changes)) if is_member && !collects => {
                 if number <= self.vectors.number() {
                     return cx.drop_from_peer(DropReason::Duplicate, Some(from));
                 }
@@ -315,18 +325,21 @@ impl Stable {
                         self.agreed(&view, &digest, cx);
                         self.vectors.add(number, digest, false);
                     }
-                    // Our next report names what we have.
-                    Err(Unreadable::UnknownBase) => self.counters.unknown_base += 1,
-                    Err(Unreadable::Nonsense) => self.malformed(from, cx),
+                    // The next report will name the base that this member has.
+                    Err(DeltaError::UnknownBase) => self.counters.unknown_base += 1,
+                    Err(DeltaError::Malformed) => self.malformed(from, cx),
                 }
             }
-            Some(Said::Unknown) => {
+            Some(Decoded::Unknown) => {
                 self.counters.unknown_payload += 1;
                 cx.drop_from_peer(DropReason::Malformed, Some(from));
             }
             None => self.malformed(from, cx),
             Some(
-                Said::NamedReport(_) | Said::NamedResult(_) | Said::Report(_) | Said::Vector(..),
+                Decoded::NamedReport(_)
+                | Decoded::NamedResult(_)
+                | Decoded::Report(_)
+                | Decoded::Vector(..),
             ) => cx.drop_from_peer(DropReason::Stale, Some(from)),
         }
     }
@@ -351,16 +364,17 @@ impl Stable {
         self.resent_at.clear();
     }
 
-    /// A report by volume had no effect within its time.
+    /// Repeats a report by volume that no stability has followed.
     fn repeat(&mut self, cx: &mut Cx<'_>) {
-        self.pause = if self.pressed { REPEAT_AFTER } else { (self.pause * 2).min(LONGEST_PAUSE) };
+        self.pause = if self.window_full { REPEAT_AFTER } else { (self.pause * 2).min(MAX_PAUSE) };
         cx.arm(REPEAT, cx.now + self.pause);
         self.report(cx);
     }
 }
 
-/// Who keeps this member's multicasts from becoming stable, as far as it can know.
-pub(crate) fn who_holds_back(cx: &Cx<'_>) -> Vec<Uuid> {
+/// Returns the members that, as far as is known locally, keep this member's multicasts from
+/// becoming stable.
+pub(crate) fn stability_blockers(cx: &Cx<'_>) -> Vec<Uuid> {
     let Some(gauge) = cx.ask_below(|reply| Query::Stability(reply)) else {
         return Vec::new();
     };
@@ -369,8 +383,8 @@ pub(crate) fn who_holds_back(cx: &Cx<'_>) -> Vec<Uuid> {
     by.extend(gauge.held_back.iter().filter(|h| h.sender == local).map(|h| h.by));
     by.retain(|m| *m != local);
     if by.is_empty() {
-        // Only the coordinator knows; without a word from it, it is the one that is waited for.
-        // That is this member while it keeps everything for a view or a merge.
+        // Only the coordinator knows the cause, so name the coordinator. That is this member if it
+        // is retaining messages for a view or a merge.
         by.extend(cx.group().members().first());
     }
     by.sort_unstable();
@@ -404,10 +418,10 @@ impl Protocol for Stable {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        // Other own multicasts are counted when their copies come back (JGRP-2605).
+        // Other outgoing multicasts are counted on loopback (JGRP-2605).
         let counts = msg.hints.contains(Hints::DONT_LOOPBACK) && !msg.has(Flags::NO_RELIABILITY);
         if counts && self.count(memory_cost(msg)) {
-            // Not here: the message has no number yet and would not be in the report.
+            // Defer the report: the message has no sequence number yet and would not be included.
             cx.arm(VOLUME, cx.now);
         }
         Flow::Pass
@@ -436,31 +450,33 @@ impl Protocol for Stable {
         self.seen(from, numbers, bytes, cx);
     }
 
-    fn run_down(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        // They are counted when their copies come back.
+    fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        // Message runs are counted on loopback.
         RunFlow::Pass
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        let numbers = row.span().map(|(_, first, last)| (first, last));
-        self.seen(row.src, numbers, row.cost(LEAST_COST), cx);
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        let numbers = run.span().map(|(_, first, last)| (first, last));
+        self.seen(run.src, numbers, run.cost(LEAST_COST), cx);
         RunFlow::Pass
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.install(v, cx),
-            (Dir::Down, Event::Stability(StabilityEvent::SuspendStable(why, time))) => {
-                self.suspensions.begin(*why, cx.now + *time + *time / 10);
+            (Dir::Down, Event::Stability(StabilityEvent::SuspendStable(reason, time))) => {
+                self.suspensions.begin(*reason, cx.now + *time + *time / 10);
             }
-            (Dir::Down, Event::Stability(StabilityEvent::ResumeStable(why))) => {
-                let was_last = self.suspensions.end(*why, cx.now);
+            (Dir::Down, Event::Stability(StabilityEvent::ResumeStable(reason))) => {
+                let was_last = self.suspensions.end(*reason, cx.now);
                 if was_last {
                     self.begin_round();
                 }
             }
-            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => self.press(*full, cx),
-            (Dir::Up, Event::Stability(StabilityEvent::AskedForStable(from))) => {
+            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => {
+                self.set_window_full(*full, cx)
+            }
+            (Dir::Up, Event::Stability(StabilityEvent::PurgedRequested(from))) => {
                 self.answer_late_request(*from, cx)
             }
             _ => {}
@@ -470,7 +486,7 @@ impl Protocol for Stable {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            VOLUME if self.pressed || self.is_due() => self.report_volume(cx),
+            VOLUME if self.window_full || self.is_due() => self.report_volume(cx),
             VOLUME => {}
             REPEAT => self.repeat(cx),
             _ => {
@@ -508,7 +524,7 @@ impl Protocol for Stable {
         out("named_reports_sent", c.named_reports);
         out("whole_reports_sent", c.whole_reports);
         out("delta_reports_sent", c.delta_reports);
-        out("stability_told_again", c.told_again);
+        out("stability_told_again", c.vectors_resent);
         out("digest_bytes_sent", c.digest_bytes);
         out("asked_for_stable", c.asked_for_stable);
         out("stable_discarded_view_mismatch", c.view_mismatch);
@@ -518,7 +534,8 @@ impl Protocol for Stable {
         out("stable_skipped_incomplete", c.incomplete);
         out("bytes", self.bytes);
         out("num_votes", self.round.as_ref().map_or(0, |r| r.voted() as u64));
-        // The tally of the running round; a vector refers to the view and names nobody.
+        // This counts only the tally of the current round. A vector refers to the view and contains
+        // no addresses.
         out("retained_digests", u64::from(self.round.is_some()));
         out("retained_vectors", self.vectors.count());
         out("senders_held_back", self.held_back.len() as u64);

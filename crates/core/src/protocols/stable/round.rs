@@ -1,15 +1,15 @@
-//! The tally of one round, at the coordinator: the least delivered and the highest received number of
-//! each member. It is the one digest that is kept between messages, and only there.
+//! The coordinator's tally of one round: the lowest delivered and the highest received sequence
+//! number of each sender. This is the only digest that STABLE retains between messages.
 
 use crate::stack::query::HeldBack;
 use crate::wire::SeqnoPair;
 use crate::{ReferenceDigest, Uuid, View};
 use alloc::vec::Vec;
 
-/// The votes of one round. Everything is in the order of the view.
+/// The votes of one round. Both vectors are indexed by rank in the view.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// Which vector each member's vote built on (0: none); `None`: it has not voted.
+    /// The base vector of each member's vote (0: no base), or `None` if the member has not voted.
     votes: Vec<Option<u64>>,
     voted: usize,
     marks: Vec<Mark>,
@@ -18,19 +18,19 @@ pub(super) struct Round {
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     pair: SeqnoPair,
-    /// The place of a member that has delivered no more than that.
+    /// The rank of a member that reported the lowest delivered sequence number.
     least_at: usize,
 }
 
 impl Round {
-    /// A round without votes in a view of so many members.
+    /// Creates an empty round for a view of size `members`.
     pub(super) fn new(members: usize) -> Self {
         let marks = (0..members).map(|_| Mark::default()).collect();
         Self { votes: (0..members).map(|_| None).collect(), voted: 0, marks }
     }
 
-    /// Adds a vote of the member at this place, which built on the vector `base`; false if it has
-    /// voted before.
+    /// Adds the vote of the member at rank `by`, based on vector `base`. Returns `false` if that
+    /// member has already voted.
     pub(super) fn vote(&mut self, by: usize, base: u64, digest: &ReferenceDigest) -> bool {
         if self.has_voted(by) {
             return false;
@@ -63,17 +63,18 @@ impl Round {
         self.voted == self.votes.len()
     }
 
-    /// What the vote of the member at this place built on.
+    /// Returns the base vector of the vote of the member at this rank, or 0 if there is none.
     pub(super) fn base_of(&self, member: usize) -> u64 {
         self.votes.get(member).copied().flatten().unwrap_or(0)
     }
 
-    /// What is stable, once all have voted.
+    /// Returns the stability vector. It is meaningful only once all members have voted.
     pub(super) fn result(&self, view: &View) -> Option<ReferenceDigest> {
         ReferenceDigest::from_pairs(view, self.marks.iter().map(|m| m.pair).collect())
     }
 
-    /// Whose messages are not all stable, and who has delivered least of them.
+    /// Returns the senders with unstable messages, each with the member that has delivered the
+    /// fewest of them.
     pub(super) fn held_back(&self, members: &[Uuid]) -> Vec<HeldBack> {
         let held = |(sender, m): (&Uuid, &Mark)| {
             (m.pair.delivered < m.pair.received).then(|| HeldBack {

@@ -1,7 +1,9 @@
-//! How far the application has the ordered messages of each sender, by that sender's own numbers (decision 049).
+//! Tracks the ordered messages that the application has applied, by each sender's own seqno
+//! (decision 049).
 //!
-//! A sender that was cut off forwards again what has not come back to it. That has a new place in the
-//! sequencer's stream, so the digest of a state does not say that the state contains it. These numbers do.
+//! A sender that was cut off forwards its undelivered messages again. They get new positions in the
+//! sequencer's stream, so a state's digest does not show that the state contains them. The sender's
+//! own seqnos do.
 
 use crate::types::capabilities;
 use crate::wire::SeqnoPair;
@@ -9,10 +11,11 @@ use crate::{Digest, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Senders that are remembered after they have left.
-const MOST_FORMER: usize = 64;
+/// Maximum number of former members whose seqnos are retained.
+const MAX_FORMER: usize = 64;
 
-/// The highest number of each sender of this toolkit; those of JGroups do not come in order.
+/// The highest applied seqno of each rgroups sender. JGroups senders are not tracked, because their
+/// seqnos do not arrive in order.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     senders: BTreeMap<Uuid, Sender>,
@@ -21,12 +24,12 @@ pub(super) struct Applied {
 #[derive(Debug, Default)]
 struct Sender {
     highest: i64,
-    /// In so many views it was missing.
+    /// The number of consecutive views that lacked this sender.
     absent: u32,
 }
 
 impl Applied {
-    /// The application has a new state, with these numbers.
+    /// Creates the table from the seqnos of a fetched state.
     pub(super) fn of(numbers: &Digest) -> Self {
         let sender = |p: SeqnoPair| Sender { highest: p.delivered, absent: 0 };
         Self { senders: numbers.iter().map(|(m, p)| (m, sender(p))).collect() }
@@ -37,25 +40,26 @@ impl Applied {
         self.senders.iter().map(|(m, s)| (*m, pair(s))).collect()
     }
 
-    /// Whether the application has this message of `sender`, or a later one.
+    /// Returns whether the application has applied message `own` of `sender`, or a later one.
     pub(super) fn has(&self, sender: Uuid, own: i64) -> bool {
         self.senders.get(&sender).is_some_and(|s| own <= s.highest)
     }
 
-    /// The application gets the messages from `first` to `last`, unless it has the first: then `false`.
+    /// Records the messages `first..=last` as applied. Returns `false`, and records nothing, if
+    /// `first` was already applied.
     pub(super) fn advance(&mut self, sender: Uuid, first: i64, last: i64) -> bool {
         if !capabilities::is_rgroups(sender) {
             return true;
         }
         let known = self.senders.entry(sender).or_default();
-        let news = first > known.highest;
-        if news {
+        let is_new = first > known.highest;
+        if is_new {
             known.highest = last;
         }
-        news
+        is_new
     }
 
-    /// Of many that have left, those are forgotten that left first.
+    /// Installs a view. Beyond [`MAX_FORMER`] former members, evicts those that left first.
     pub(super) fn enter(&mut self, view: &View) {
         let mut former = Vec::new();
         for (m, sender) in &mut self.senders {
@@ -63,7 +67,7 @@ impl Applied {
             former.extend((sender.absent > 0).then_some((sender.absent, *m)));
         }
         former.sort_unstable();
-        for (_, m) in former.iter().skip(MOST_FORMER) {
+        for (_, m) in former.iter().skip(MAX_FORMER) {
             self.senders.remove(m);
         }
     }
@@ -75,14 +79,14 @@ mod tests {
     use crate::testing::cluster::tagged;
 
     #[test]
-    fn members_and_the_last_that_left_are_remembered() {
+    fn members_and_recent_former_members_are_retained() {
         let mut applied = Applied::default();
         for n in 1..=100 {
             assert!(applied.advance(tagged(n), 1, 5));
             applied.enter(&View::new(n, tagged(1), [tagged(1)]));
         }
-        let mut heir = Applied::of(&applied.numbers());
-        let news = [1, 36, 37, 100].map(|n| heir.advance(tagged(n), 5, 5));
-        assert_eq!(news, [false, true, false, false]);
+        let mut restored = Applied::of(&applied.numbers());
+        let is_new = [1, 36, 37, 100].map(|n| restored.advance(tagged(n), 5, 5));
+        assert_eq!(is_new, [false, true, false, false]);
     }
 }

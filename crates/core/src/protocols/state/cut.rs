@@ -1,9 +1,9 @@
-//! When a provider's history can be cut, and what the digest of the cut says.
+//! Decides when a provider can cut its history, and computes the digest of the cut.
 //!
-//! The digest names one number for each sender, so a cut is exact only at a moment at which one number
-//! says what was delivered, and at which the asking member can have everything behind it.
+//! A digest has one seqno per sender. A cut is therefore exact only if one seqno describes the
+//! messages delivered from each sender, and the requester can receive every later message.
 
-use super::dialect::{Dialect, Said};
+use super::dialect::{Dialect, ParsedHeader};
 use super::held::Contained;
 use super::own_digest;
 use crate::types::capabilities;
@@ -16,24 +16,26 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// So many former members are named unasked: they may have come and gone while the question travelled.
-/// Few, because the digest is a header, and must fit into a packet.
-const LATEST_FORMER: usize = 4;
+/// The number of recent former members that a digest lists even if the request does not. They may
+/// have joined and left while the request was in flight. The number is small because the digest is
+/// a header and must fit into one packet.
+const RECENT_FORMER: usize = 4;
 
-/// What a state contains.
+/// Describes which messages a state contains.
 #[derive(Debug, Default)]
 pub(super) struct Cut {
-    /// By the numbers of multicasts.
+    /// The multicast seqnos.
     pub(super) digest: Digest,
-    /// In total order, by the senders' own numbers too ([`super::applied`]).
+    /// In total order, also the senders' own seqnos (see [`super::applied`]).
     pub(super) applied: Digest,
-    /// What the provider's application received. Without it, `digest` is taken to be exact.
+    /// The messages that the provider's application received. If `None`, `digest` is assumed to be
+    /// exact.
     pub(super) contents: Option<Contents>,
 }
 
 impl Cut {
-    /// What the answer `m`, with that header, says of it.
-    pub(super) fn read(header: &Said, m: &Message) -> Option<Self> {
+    /// Reads the cut from the response `m` and its header.
+    pub(super) fn read(header: &ParsedHeader, m: &Message) -> Option<Self> {
         let applied = match m.headers.get(ProtId::SEQUENCER2) {
             Some(Header::StateTransfer(h)) => Digest::from_wire(h.digest.as_ref()?)?,
             _ => Digest::default(),
@@ -45,7 +47,7 @@ impl Cut {
         Some(Self { digest: Digest::from_wire(header.digest.as_ref()?)?, applied, contents })
     }
 
-    /// The answer that says it.
+    /// Builds a STATE_RSP that describes this cut.
     pub(super) fn answer(
         &self,
         dialect: Dialect,
@@ -67,13 +69,13 @@ impl Cut {
     }
 }
 
-/// An additional header of a request or response (docs/reference/wire-extensions.md).
+/// Builds an additional header for a request or response (docs/reference/wire-extensions.md).
 fn extension(digest: wire::Digest) -> Header {
     let header = StateTransferHeader { kind: StateTransferKind::Response, digest: Some(digest) };
     Header::StateTransfer(Box::new(header))
 }
 
-/// Fragmented multicasts that have arrived in part, by stream and first sequence number.
+/// Partially received fragmented multicasts, identified by stream and first seqno.
 #[derive(Debug, Default)]
 pub(super) struct PartialMessages(BTreeSet<(Uuid, i64)>);
 
@@ -82,8 +84,8 @@ impl PartialMessages {
     const MAX_LISTED: usize = 16;
 
     pub(super) fn now(cx: &Cx<'_>) -> Self {
-        match cx.ask_below(|reply| Query::HalfReceived(reply)) {
-            Some(half) => Self(half),
+        match cx.ask_below(|reply| Query::PartlyReceived(reply)) {
+            Some(incomplete) => Self(incomplete),
             _ => Self::default(),
         }
     }
@@ -97,7 +99,7 @@ impl PartialMessages {
         }
     }
 
-    /// The messages that a state request lists.
+    /// Reads the messages that a state request lists.
     pub(super) fn read(request: &Message) -> Self {
         let Some(Header::StateTransfer(h)) = request.headers.get(ProtId::NAKACK3) else {
             return Self::default();
@@ -107,47 +109,48 @@ impl PartialMessages {
     }
 }
 
-/// What this member has delivered, at the end of a turn.
+/// A snapshot of this member's delivery progress at the end of a turn.
 #[derive(Debug)]
 pub(super) struct History {
     delivered: Digest,
-    /// How far former members were delivered, the latest first.
+    /// The highest delivered seqno of each former member, most recently departed first.
     former: Vec<(Uuid, i64)>,
-    /// Where the multicasts begin that have arrived in part.
-    half: BTreeSet<(Uuid, i64)>,
-    /// Something was delivered out of band that `delivered` does not cover.
+    /// The first seqnos of partially received multicasts.
+    incomplete: BTreeSet<(Uuid, i64)>,
+    /// Whether an OOB message was delivered that `delivered` does not cover.
     ahead: bool,
-    /// `delivered` covers multicasts that a lower layer holds until the next view.
+    /// Whether `delivered` covers multicasts that a lower layer holds until the next view.
     held_for_view: bool,
 }
 
-/// Why this is no moment for a cut.
+/// A reason to postpone a cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// The asking member may have joined in the middle of a message of this sender. It could never put
-    /// that together, so a state without it would lose it.
+    /// The requester may have joined in the middle of a fragmented message of this sender. It could
+    /// never reassemble the message, so a state without it would lose it.
     Torn(Uuid),
-    /// The state has a message that no digest can name, so the asking member would get it twice.
+    /// The state contains a message that no digest can express, so the requester would receive it
+    /// twice.
     Ahead,
-    /// The digest covers messages that the application gets only after the next view.
+    /// The digest covers messages that the application receives only after the next view.
     HeldForView,
-    /// Worth waiting for, but no reason to refuse.
-    Passing,
+    /// A condition that delays the cut until the timeout, but does not cause a refusal.
+    Transient,
 }
 
 impl History {
     pub(super) fn now(cx: &Cx<'_>) -> Self {
-        let PartialMessages(half) = PartialMessages::now(cx);
+        let PartialMessages(incomplete) = PartialMessages::now(cx);
         let former = cx.ask_below(|reply| Query::FormerMembers(reply)).unwrap_or_default();
         let ahead = cx.ask_below(|reply| Query::DeliveredAhead(reply)).unwrap_or(false);
         let is_held =
             |m: &Uuid| cx.ask_below(|reply| Query::HeldForView(*m, reply)).unwrap_or(false);
         let held_for_view = cx.group().members().iter().any(is_held);
-        Self { delivered: own_digest(cx), former, half, ahead, held_for_view }
+        Self { delivered: own_digest(cx), former, incomplete, ahead, held_for_view }
     }
 
-    /// What is in the way of a cut for `requester`, which had `wanted` and the first fragments of
-    /// `partial` when it asked.
+    /// Returns the reason to postpone a cut for `requester`, if any. At the time of its request,
+    /// the requester had delivered `wanted` and had the first fragments of `partial`.
     pub(super) fn obstacle(
         &self,
         requester: Uuid,
@@ -160,37 +163,40 @@ impl History {
             return Some(Obstacle::HeldForView);
         }
         if !capabilities::is_rgroups(requester) {
-            // It cannot say what it had, and drops the beginnings of messages that are cut in two.
-            return (self.ahead || !self.half.is_empty()).then_some(Obstacle::Passing);
+            // A JGroups requester does not report its digest, and it drops the first fragments of a
+            // message that the cut divides.
+            return (self.ahead || !self.incomplete.is_empty()).then_some(Obstacle::Transient);
         }
         let passed =
             |(m, begins): &&(Uuid, i64)| wanted.get(*m).is_some_and(|w| *begins <= w.delivered);
         // Waiting for a message that the requester can reassemble itself could deadlock: the
         // multicasts that it holds until it has the state keep the sender from sending the rest.
-        if let Some((of, _)) = self.half.difference(&partial.0).find(passed) {
+        if let Some((of, _)) = self.incomplete.difference(&partial.0).find(passed) {
             return Some(Obstacle::Torn(*of));
         }
         if self.ahead {
             return Some(Obstacle::Ahead);
         }
-        // It notices a state that is too old, and asks again.
+        // Transient only: the requester detects a stale state and repeats its request.
         let known = contained.added_to(self.delivered.clone());
         let mut of_members = wanted.iter().filter(|(m, _)| cx.is_member(*m));
         let behind = of_members.any(|(m, w)| known.get(m).map_or(0, |p| p.delivered) < w.delivered);
-        // The numbers of a former sequencer say nothing of where the asking member came in.
-        let unplaced = self.half.iter().any(|(m, _)| !cx.is_member(*m));
-        (behind || unplaced).then_some(Obstacle::Passing)
+        // The seqnos of a former sequencer do not show at which point the requester joined.
+        let unplaced = self.incomplete.iter().any(|(m, _)| !cx.is_member(*m));
+        (behind || unplaced).then_some(Obstacle::Transient)
     }
 
-    /// The digest of the cut. A member of this toolkit may hold messages of members that have left here,
-    /// and is told of those too; JGroups would make windows for them.
+    /// Returns the digest of the cut.
+    ///
+    /// An rgroups requester may hold messages of members that have already left here, so its digest
+    /// also lists former members. A JGroups requester would create windows for them.
     pub(super) fn digest_for(&self, requester: Uuid, wanted: &Digest) -> Digest {
         let mut digest = self.delivered.clone();
         let gone = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
         for (age, &(m, delivered)) in
             gone.enumerate().filter(|_| capabilities::is_rgroups(requester))
         {
-            if age < LATEST_FORMER || wanted.get(m).is_some() {
+            if age < RECENT_FORMER || wanted.get(m).is_some() {
                 digest.set(m, SeqnoPair { delivered, received: delivered });
             }
         }

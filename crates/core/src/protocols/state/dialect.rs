@@ -1,4 +1,4 @@
-//! The three protocols of state transfer, which differ in how the state itself travels.
+//! The three state transfer protocols, which differ in how the state is transported.
 
 use crate::wire::header::{
     StateTransferHeader, StateTransferKind, StreamingHeader, StreamingKind as Kind,
@@ -8,20 +8,20 @@ use crate::{Digest, Message, Uuid, wire};
 use alloc::boxed::Box;
 use core::net::SocketAddr;
 
-/// One of them. Of a stack there is one.
+/// The state transfer protocol of a stack. A stack has at most one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// STATE_TRANSFER: in one message.
+    /// STATE_TRANSFER: a single message.
     Whole,
-    /// STATE: in parts.
+    /// STATE: a stream of chunks.
     Streamed,
-    /// STATE_SOCK: over a connection of its own, which the application reads and writes.
+    /// STATE_SOCK: a dedicated connection that the application reads and writes.
     Socket,
 }
 
-/// What a header says.
+/// The fields of a state transfer header, independent of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct ParsedHeader {
     pub(super) kind: Kind,
     pub(super) digest: Option<wire::Digest>,
     pub(super) socket: Option<SocketAddr>,
@@ -44,7 +44,7 @@ impl Dialect {
         }
     }
 
-    /// A message of this protocol.
+    /// Builds a message of this protocol.
     pub(super) fn message(
         self,
         to: Uuid,
@@ -60,7 +60,7 @@ impl Dialect {
                     Kind::Request => StateTransferKind::Request,
                     Kind::Response => StateTransferKind::Response,
                     Kind::Failure => StateTransferKind::Failure,
-                    Kind::Part | Kind::Eof => unreachable!("STATE_TRANSFER sends no parts"),
+                    Kind::Part | Kind::Eof => unreachable!("STATE_TRANSFER sends no chunks"),
                 };
                 Header::StateTransfer(Box::new(StateTransferHeader { kind, digest }))
             }
@@ -72,8 +72,9 @@ impl Dialect {
         wire::Message::unicast(to, body).with_header(self.id(), header).into()
     }
 
-    /// What a header with the id of this protocol says; `None`: it is the header of another one.
-    pub(super) fn read(self, header: Header) -> Option<Said> {
+    /// Parses a header stored under this protocol's id. Returns `None` if it has another protocol's
+    /// type.
+    pub(super) fn read(self, header: Header) -> Option<ParsedHeader> {
         match (self, header) {
             (Dialect::Whole, Header::StateTransfer(h)) => {
                 let kind = match h.kind {
@@ -81,11 +82,11 @@ impl Dialect {
                     StateTransferKind::Response => Kind::Response,
                     StateTransferKind::Failure => Kind::Failure,
                 };
-                Some(Said { kind, digest: h.digest, socket: None })
+                Some(ParsedHeader { kind, digest: h.digest, socket: None })
             }
             (Dialect::Streamed | Dialect::Socket, Header::Streaming(h)) => {
                 let socket = h.address.as_ref().and_then(IpAddress::socket_addr);
-                Some(Said { kind: h.kind, digest: h.digest, socket })
+                Some(ParsedHeader { kind: h.kind, digest: h.digest, socket })
             }
             _ => None,
         }

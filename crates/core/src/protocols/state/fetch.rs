@@ -1,17 +1,17 @@
-//! The member that asks for a state.
+//! The requester's side of a state transfer.
 //!
-//! It asks one member after the other until one gives its state, the caller's time is over or
-//! nobody is left. Between its question and the end it holds back what arrives, so the application
-//! sees nothing that might be in the state too. An answer that is older than what the application
-//! has already been given would lose messages: then the same member is asked again.
+//! The requester tries one member after another until one provides its state, the operation times
+//! out, or no member is left. It holds incoming multicasts and views until then, so that the
+//! application sees no message that the state may also contain. A state that is older than the
+//! messages already delivered would lose messages, so the request to that provider is repeated.
 //!
-//! A state that comes in parts ends when the application has all of it ([`super::receive`]). If its
-//! provider leaves, refuses or says nothing more, the next member is asked and everything begins
-//! anew, because the state of another member has another cut.
+//! A streamed transfer completes when the application has consumed the whole state
+//! ([`super::receive`]). If the provider leaves, refuses or stops responding, the transfer restarts
+//! from the beginning with the next member, because that member's state has a different cut.
 
 use super::applied::Applied;
 use super::cut::{Cut, PartialMessages};
-use super::dialect::{Dialect, Said};
+use super::dialect::{Dialect, ParsedHeader};
 use super::held::{Held, Item};
 use super::incoming::Incoming;
 use super::{FETCH, StateTransfer, own_digest};
@@ -33,34 +33,34 @@ use core::time::Duration;
 
 pub(super) use super::held::Contained;
 
-/// How often a member may answer with a state that is too old, and the pause before it is asked
-/// again: it is behind by what is on its way to it.
-const PATIENCE: usize = 20;
-const PAUSE: Duration = Duration::from_millis(50);
-/// So much of what a peer says about its failure is kept.
-const MOST_WORDS: usize = 400;
+/// Maximum number of retries after a provider responds with a stale state. [`RETRY_DELAY`] gives
+/// the provider time to receive the messages in flight.
+const MAX_STALE_RETRIES: usize = 20;
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Maximum length of a provider's failure message, in characters.
+const MAX_REASON_CHARS: usize = 400;
 
-/// What the application wants.
+/// The status of the application's fetch operation.
 #[derive(Debug)]
 pub(super) enum Fetch {
-    /// Nothing.
+    /// No operation is pending.
     Idle,
-    /// A state as soon as there is a view.
+    /// The operation waits for the first view.
     Waiting(FetchState),
-    /// A state.
-    Asking(Asking),
+    /// The operation is in progress.
+    Fetching(Fetching),
 }
 
-/// A running call.
+/// A fetch operation in progress.
 #[derive(Debug)]
-pub(super) struct Asking {
-    pub(super) call: FetchState,
-    /// When it is over, and how long that was from the start.
+pub(super) struct Fetching {
+    pub(super) operation: FetchState,
+    /// The deadline. `lasts` is the corresponding timeout.
     pub(super) until: Time,
     pub(super) lasts: Duration,
-    /// What the application had been given at the start.
-    had: Digest,
-    /// The view that the application has.
+    /// The digest of the messages delivered to the application before the operation started.
+    initial_digest: Digest,
+    /// The last view delivered to the application.
     view: Option<Arc<View>>,
     pub(super) step: Step,
     tried: Vec<StateAttempt>,
@@ -69,16 +69,16 @@ pub(super) struct Asking {
 
 #[derive(Debug)]
 pub(super) enum Step {
-    /// Somebody is asked soon: this member again, or the first one.
+    /// A request is sent at `until`: to the provider `again`, or else to the next candidate.
     Pausing { again: Option<Uuid>, until: Time },
-    /// This member is to answer.
+    /// A request was sent, and the response is pending.
     Asked { provider: Uuid, since: Time },
-    /// It gives its state in parts.
+    /// The provider is streaming its state.
     Receiving(Incoming),
 }
 
 impl Step {
-    /// Who is asked, or gives.
+    /// Returns the current provider, if any.
     fn provider(&self) -> Option<Uuid> {
         match self {
             Step::Pausing { again, .. } => *again,
@@ -89,22 +89,22 @@ impl Step {
 }
 
 impl Fetch {
-    /// Whether the application does not know `sender` as a member yet, because the view that adds it
-    /// is held back.
+    /// Returns whether the application does not know `sender` as a member yet, because the view
+    /// that adds it is held.
     pub(super) fn holds_view_of(&self, sender: Uuid) -> bool {
-        let Fetch::Asking(a) = self else { return false };
+        let Fetch::Fetching(a) = self else { return false };
         !a.view.as_ref().is_some_and(|v| v.contains(sender)) && a.held.has_view_with(sender)
     }
 
     pub(super) fn held_messages(&self) -> u64 {
         match self {
             Fetch::Idle | Fetch::Waiting(_) => 0,
-            Fetch::Asking(a) => a.held.len(),
+            Fetch::Fetching(a) => a.held.len(),
         }
     }
 }
 
-impl Asking {
+impl Fetching {
     fn asked(&self, m: Uuid) -> bool {
         let now = matches!(self.step, Step::Asked { provider, .. } if provider == m);
         now || self.tried.iter().any(|t| t.provider == m)
@@ -118,58 +118,61 @@ impl Asking {
         self.tried.push(StateAttempt { provider, bytes, outcome });
     }
 
-    /// Whether somebody is left who could be asked instead of `provider`.
+    /// Returns whether an untried member could replace `provider`.
     pub(super) fn has_other(&self, provider: Uuid, cx: &Cx<'_>) -> bool {
         let other = |m: &Uuid| *m != provider && *m != cx.local() && !self.asked(*m);
-        self.call.from.is_none() && cx.group().members().iter().any(other)
+        self.operation.from.is_none() && cx.group().members().iter().any(other)
     }
 
-    /// Whether `theirs` lacks something that the application has been given.
+    /// Returns whether `theirs` lacks a message that was already delivered to the application.
     fn is_ahead_of(&self, theirs: &Digest, cx: &Cx<'_>) -> bool {
-        self.had
-            .iter()
-            .filter(|(m, _)| cx.is_member(*m))
-            .any(|(m, had)| theirs.get(m).map_or(0, |p| p.delivered) < had.delivered)
+        self.initial_digest.iter().filter(|(m, _)| cx.is_member(*m)).any(|(m, initial_digest)| {
+            theirs.get(m).map_or(0, |p| p.delivered) < initial_digest.delivered
+        })
     }
 }
 
 impl StateTransfer {
-    /// The application asks.
-    pub(super) fn begin_fetch(&mut self, call: &FetchState, cx: &mut Cx<'_>) {
+    /// Handles the application's request to fetch a state.
+    pub(super) fn begin_fetch(&mut self, operation: &FetchState, cx: &mut Cx<'_>) {
         if !matches!(self.fetch, Fetch::Idle) {
             let failure = StateFailure { end: StateEnd::Busy, tried: Vec::new() };
-            return cx.answer_fetch(call.op, Err(failure));
+            return cx.answer_fetch(operation.op, Err(failure));
         }
         if cx.group().view.is_none() {
-            self.fetch = Fetch::Waiting(call.clone());
+            self.fetch = Fetch::Waiting(operation.clone());
             return;
         }
-        match call.from.filter(|m| !cx.is_member(*m)) {
-            Some(stranger) => {
-                let end = StateEnd::NotMember(stranger);
-                cx.answer_fetch(call.op, Err(StateFailure { end, tried: Vec::new() }));
+        match operation.from.filter(|m| !cx.is_member(*m)) {
+            Some(non_member) => {
+                let end = StateEnd::NotMember(non_member);
+                cx.answer_fetch(operation.op, Err(StateFailure { end, tried: Vec::new() }));
             }
             None => {
-                self.start(call.clone(), cx);
+                self.start(operation.clone(), cx);
                 self.ask_next(cx);
             }
         }
     }
 
-    /// From here on the application is given nothing but the state.
-    fn start(&mut self, call: FetchState, cx: &mut Cx<'_>) {
-        // A state in parts may take longer, as long as it moves.
-        let longest = match self.settings.dialect {
-            Dialect::Whole => self.longest(cx),
+    /// Starts the operation. From now on, multicasts and views are held until it ends.
+    fn start(&mut self, operation: FetchState, cx: &mut Cx<'_>) {
+        // A streamed transfer may take longer, as long as it makes progress.
+        let max_close_time = match self.settings.dialect {
+            Dialect::Whole => self.max_close_time(cx),
             Dialect::Streamed | Dialect::Socket => Duration::ZERO,
         };
-        let lasts = if longest.is_zero() { call.timeout } else { call.timeout.min(longest) };
+        let lasts = if max_close_time.is_zero() {
+            operation.timeout
+        } else {
+            operation.timeout.min(max_close_time)
+        };
         let until = cx.now + lasts;
-        self.fetch = Fetch::Asking(Asking {
-            call,
+        self.fetch = Fetch::Fetching(Fetching {
+            operation,
             until,
             lasts,
-            had: self.highest_delivered(cx),
+            initial_digest: self.highest_delivered(cx),
             view: cx.group().view.clone(),
             step: Step::Pausing { again: None, until: cx.now },
             tried: Vec::new(),
@@ -178,8 +181,8 @@ impl StateTransfer {
         cx.arm(FETCH, cx.now);
     }
 
-    /// The digest, raised to cover messages that overtook others. They are not delivered again, so
-    /// the state must contain them.
+    /// Returns the digest, raised to cover messages that overtook others. They are not delivered
+    /// again, so the state must contain them.
     fn highest_delivered(&self, cx: &Cx<'_>) -> Digest {
         let raise = |(m, pair): (Uuid, SeqnoPair)| {
             let delivered = pair.delivered.max(self.contained.contents.highest(m));
@@ -188,11 +191,11 @@ impl StateTransfer {
         own_digest(cx).iter().map(raise).collect()
     }
 
-    /// Asks whoever comes next, if anybody does.
+    /// Requests the state from the next candidate, or ends the operation if there is none.
     pub(super) fn ask_next(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &self.fetch else { return };
+        let Fetch::Fetching(a) = &self.fetch else { return };
         let local = cx.local();
-        let next = match a.call.from {
+        let next = match a.operation.from {
             Some(p) if p == local => return self.end_without_state(cx),
             Some(p) => Some(p).filter(|p| !a.asked(*p)),
             None => {
@@ -209,37 +212,38 @@ impl StateTransfer {
     }
 
     fn ask(&mut self, provider: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         a.step = Step::Asked { provider, since: cx.now };
         self.attempts += 1;
         self.counters.requests_sent += 1;
         cx.trace(|| Trace::State { what: "asked", with: provider });
-        // Of those who have joined since the call began the application has nothing.
+        // The application has no messages of members that joined after the operation started.
         for m in a.held.highest().into_keys() {
-            a.had.set(m, a.had.get(m).unwrap_or_default());
+            a.initial_digest.set(m, a.initial_digest.get(m).unwrap_or_default());
         }
-        // A member of this toolkit waits until it has what we have.
-        let had = capabilities::is_rgroups(provider).then_some(&a.had);
+        // An rgroups provider delays its cut until it has caught up with this digest.
+        let initial_digest = capabilities::is_rgroups(provider).then_some(&a.initial_digest);
         let dialect = self.settings.dialect;
-        let mut m = dialect.message(provider, StreamingKind::Request, had, None, Body::Empty);
+        let mut m =
+            dialect.message(provider, StreamingKind::Request, initial_digest, None, Body::Empty);
         m.flags |= Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER;
         super::outgoing::exempt(&mut m, provider);
         if capabilities::is_rgroups(provider) {
             PartialMessages::now(cx).add_to(&mut m);
         }
         cx.send_down(m);
-        self.look_again(cx);
+        self.arm_fetch_timer(cx);
     }
 
     pub(super) fn fetch_timer(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         if cx.now >= a.until {
             let after = a.lasts;
-            return self.time_is_over(StateEnd::TimedOut { after }, cx);
+            return self.time_out(StateEnd::TimedOut { after }, cx);
         }
         match &a.step {
-            Step::Asked { .. } | Step::Receiving(_) => self.look_at_provider(cx),
-            Step::Pausing { until, .. } if cx.now < *until => self.look_again(cx),
+            Step::Asked { .. } | Step::Receiving(_) => self.check_progress(cx),
+            Step::Pausing { until, .. } if cx.now < *until => self.arm_fetch_timer(cx),
             Step::Pausing { again, .. } => match again.filter(|p| cx.is_member(*p)) {
                 Some(p) => self.ask(p, cx),
                 None => self.ask_next(cx),
@@ -247,35 +251,41 @@ impl StateTransfer {
         }
     }
 
-    pub(super) fn time_is_over(&mut self, end: StateEnd, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+    pub(super) fn time_out(&mut self, end: StateEnd, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         if let Step::Asked { provider, .. } | Step::Receiving(Incoming { provider, .. }) = a.step {
             a.note(provider, StateOutcome::Unanswered);
         }
         self.end_fetch(end, cx);
     }
 
-    /// STATE_RSP.
-    pub(super) fn answered(&mut self, src: Uuid, h: &Said, m: &Message, cx: &mut Cx<'_>) {
+    /// Handles STATE_RSP.
+    pub(super) fn on_response(
+        &mut self,
+        src: Uuid,
+        h: &ParsedHeader,
+        m: &Message,
+        cx: &mut Cx<'_>,
+    ) {
         let expected = match (&self.fetch, self.settings.dialect) {
             (Fetch::Idle | Fetch::Waiting(_), _) => false,
-            (Fetch::Asking(a), Dialect::Whole) => a.asked(src),
-            // Of a member that was asked before the parts would be mixed with those of another.
-            (Fetch::Asking(a), Dialect::Streamed | Dialect::Socket) => {
+            (Fetch::Fetching(a), Dialect::Whole) => a.asked(src),
+            // The chunks of an earlier provider would be mixed with those of the current one.
+            (Fetch::Fetching(a), Dialect::Streamed | Dialect::Socket) => {
                 matches!(a.step, Step::Asked { provider, .. } if provider == src)
             }
         };
-        let Fetch::Asking(a) = &mut self.fetch else {
-            return self.not_wanted(src, cx);
+        let Fetch::Fetching(a) = &mut self.fetch else {
+            return self.drop_unsolicited(src, cx);
         };
         if !expected {
-            return self.not_wanted(src, cx);
+            return self.drop_unsolicited(src, cx);
         }
         let Some(cut) = Cut::read(h, m) else {
-            return self.no_state_from(src, "its answer does not say what it contains".into(), cx);
+            return self.provider_failed(src, "the response has no valid digest".into(), cx);
         };
         if a.is_ahead_of(&cut.digest, cx) {
-            return self.behind(src, cx);
+            return self.on_stale_state(src, cx);
         }
         if self.settings.dialect != Dialect::Whole {
             return self.state_begins(src, cut, h.socket, cx);
@@ -284,7 +294,7 @@ impl StateTransfer {
         self.fetched(src, &cut, state, cx);
     }
 
-    /// The state is here, all of it.
+    /// Completes the operation after the whole state was received.
     pub(super) fn fetched(
         &mut self,
         src: Uuid,
@@ -292,49 +302,51 @@ impl StateTransfer {
         state: Option<bytes::Bytes>,
         cx: &mut Cx<'_>,
     ) {
-        let Fetch::Asking(a) = core::mem::replace(&mut self.fetch, Fetch::Idle) else { return };
+        let Fetch::Fetching(a) = core::mem::replace(&mut self.fetch, Fetch::Idle) else { return };
         cx.disarm(FETCH);
         self.counters.states_received += 1;
         cx.trace(|| Trace::State { what: "received", with: src });
         let contains = contents.clone().unwrap_or_else(|| {
-            // Of who has left since, a provider of JGroups says nothing: its state contains all that came.
-            let untold = |m: Uuid| a.had.get(m).is_some() && digest.get(m).is_none();
+            // A JGroups provider omits members that have left from its digest. Its state contains
+            // all messages received from them.
+            let unlisted = |m: Uuid| a.initial_digest.get(m).is_some() && digest.get(m).is_none();
             let left =
-                a.held.highest().into_iter().filter(|(m, _)| untold(*m) && !cx.is_member(*m));
+                a.held.highest().into_iter().filter(|(m, _)| unlisted(*m) && !cx.is_member(*m));
             Contents::up_to(digest.iter().map(|(m, p)| (m, p.delivered)).chain(left))
         });
         self.contained.set(contains.clone());
         self.contained.applied = Applied::of(applied);
-        // A provider from another subgroup may never have heard of this subgroup's sequencer, so it
-        // cannot list the gap. A later message of the same author must not hide that gap.
+        // A provider from another subgroup may not know this subgroup's sequencer, so it cannot
+        // list the gap. A later message of the same author must not hide that gap.
         for (sequencer, n) in a.held.ordered_before(|view| view.reunites(cx.local(), src)) {
             self.contained.skip(sequencer, n - 1, n);
         }
         let fetched = FetchedState { provider: src, state, contains };
-        cx.answer_fetch(a.call.op, Ok(Some(fetched)));
+        cx.answer_fetch(a.operation.op, Ok(Some(fetched)));
         self.release(a.held, cx);
     }
 
-    fn behind(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+    fn on_stale_state(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         let same = |t: &&StateAttempt| t.provider == src && t.outcome == StateOutcome::Behind;
-        let often = a.tried.iter().filter(same).count() >= PATIENCE;
+        let exhausted = a.tried.iter().filter(same).count() >= MAX_STALE_RETRIES;
         a.note(src, StateOutcome::Behind);
         if !matches!(a.step, Step::Asked { provider, .. } if provider == src) {
             return;
         }
-        if often {
+        if exhausted {
             return self.ask_next(cx);
         }
-        let until = cx.now + PAUSE;
+        let until = cx.now + RETRY_DELAY;
         a.step = Step::Pausing { again: Some(src), until };
         cx.arm(FETCH, until.min(a.until));
     }
 
-    /// The provider waits for the rest of a fragmented message, which may need the credit of the held
-    /// multicasts. Half of `max_held_bytes` is left for messages without flow control.
+    /// Handles a notice that the provider waits for the rest of a fragmented message, which may
+    /// need the credit of the held multicasts. Half of `max_held_bytes` is reserved for messages
+    /// without flow control.
     pub(super) fn cut_delayed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         if matches!(a.step, Step::Asked { provider, .. } if provider == src) {
             for credit in a.held.take_credit(self.settings.max_held_bytes / 2) {
                 cx.mark_consumed(credit);
@@ -342,15 +354,15 @@ impl StateTransfer {
         }
     }
 
-    /// STATE_EX.
-    pub(super) fn refused(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
-        self.no_state_from(src, words(m), cx);
-        // It has said how its state ended.
+    /// Handles STATE_EX.
+    pub(super) fn on_refusal(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
+        self.provider_failed(src, failure_reason(m), cx);
+        // STATE_EX ends the provider's transfer, so no further terminator follows.
         self.unfinished.remove(&src);
     }
 
-    pub(super) fn no_state_from(&mut self, src: Uuid, why: Arc<str>, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else {
+    pub(super) fn provider_failed(&mut self, src: Uuid, why: Arc<str>, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(a) = &mut self.fetch else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
         match &a.step {
@@ -363,23 +375,25 @@ impl StateTransfer {
         self.ask_another(StateOutcome::Refused(why), cx);
     }
 
-    /// A view: it waits with the messages, and may be without the member that is asked.
+    /// Handles a view. During a fetch, holds it with the messages and checks that the provider is
+    /// still a member.
     pub(super) fn fetch_in_view(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) -> Flow {
         match &mut self.fetch {
             Fetch::Idle => Flow::Pass,
-            // The view goes up, and with it the time before the state ends.
-            Fetch::Waiting(call) => {
-                let call = call.clone();
-                self.start(call, cx);
+            // The first view is delivered immediately. Holding starts after it.
+            Fetch::Waiting(operation) => {
+                let operation = operation.clone();
+                self.start(operation, cx);
                 Flow::Pass
             }
-            Fetch::Asking(a) => {
+            Fetch::Fetching(a) => {
                 a.held.view(Arc::clone(view));
                 cx.trace(|| Trace::ViewHeld(Arc::clone(view)));
-                // Whom a merge brings back had excluded us, and has forgotten the question.
+                // A provider that returns in a merge had excluded this member and discarded the
+                // request.
                 let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
                 let gone = a.step.provider().is_some_and(lost);
-                // Once the state is here in full, whoever gave it may go.
+                // The provider is no longer needed once it has sent the whole state.
                 let needed = !matches!(&a.step, Step::Receiving(i) if i.sent_all);
                 if gone && needed {
                     self.ask_another(StateOutcome::Left, cx);
@@ -389,9 +403,9 @@ impl StateTransfer {
         }
     }
 
-    /// Who was asked gives no state: the next one is asked.
+    /// Records the failure of the current provider and tries the next one.
     pub(super) fn ask_another(&mut self, outcome: StateOutcome, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         if let Some(p) = a.step.provider() {
             a.note(p, outcome);
         }
@@ -401,47 +415,48 @@ impl StateTransfer {
         self.ask_next(cx);
     }
 
-    /// The caller no longer waits.
+    /// Cancels the fetch operation if its id is `op`.
     pub(super) fn withdraw_fetch(&mut self, op: OpId, cx: &mut Cx<'_>) -> Flow {
-        let ours = match &self.fetch {
+        let is_current = match &self.fetch {
             Fetch::Idle => false,
-            Fetch::Waiting(call) => call.op == op,
-            Fetch::Asking(a) => a.call.op == op,
+            Fetch::Waiting(operation) => operation.op == op,
+            Fetch::Fetching(a) => a.operation.op == op,
         };
-        if !ours {
+        if !is_current {
             return Flow::Pass;
         }
         self.end_fetch(StateEnd::Withdrawn, cx);
         Flow::Stop
     }
 
-    /// There is nobody to have a state.
+    /// Completes the operation without a state, because there is no other member to provide one.
     fn end_without_state(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = core::mem::replace(&mut self.fetch, Fetch::Idle) else { return };
+        let Fetch::Fetching(a) = core::mem::replace(&mut self.fetch, Fetch::Idle) else { return };
         cx.disarm(FETCH);
-        cx.answer_fetch(a.call.op, Ok(None));
+        cx.answer_fetch(a.operation.op, Ok(None));
         self.release(a.held, cx);
     }
 
-    /// The call failed: what was held goes up as if nobody had asked.
+    /// Fails the operation and delivers the held messages as if no state had been requested.
     pub(super) fn end_fetch(&mut self, end: StateEnd, cx: &mut Cx<'_>) {
         cx.disarm(FETCH);
         match core::mem::replace(&mut self.fetch, Fetch::Idle) {
             Fetch::Idle => {}
-            Fetch::Waiting(call) => {
-                cx.answer_fetch(call.op, Err(StateFailure { end, tried: Vec::new() }));
+            Fetch::Waiting(operation) => {
+                cx.answer_fetch(operation.op, Err(StateFailure { end, tried: Vec::new() }));
             }
-            Fetch::Asking(a) => {
+            Fetch::Fetching(a) => {
                 self.give_up(a.step, cx);
-                cx.answer_fetch(a.call.op, Err(StateFailure { end, tried: a.tried }));
+                cx.answer_fetch(a.operation.op, Err(StateFailure { end, tried: a.tried }));
                 self.release(a.held, cx);
             }
         }
     }
 
-    /// Multicasts on their way up, and unicasts that must follow a view that is held back.
+    /// Holds multicasts, and unicasts that must follow a held view. Outside a fetch, filters out
+    /// the messages that the last state contains.
     pub(super) fn hold(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else {
+        let Fetch::Fetching(a) = &mut self.fetch else {
             return self.leave_out(batch, cx);
         };
         let mut taken = batch.like();
@@ -453,12 +468,12 @@ impl StateTransfer {
         }
     }
 
-    /// Whether multicasts of `src` may have to wait, or to be left out.
+    /// Returns whether multicasts of `src` may have to be held or filtered.
     pub(super) fn concerns(&self, src: Uuid) -> bool {
-        matches!(self.fetch, Fetch::Asking(_)) || self.contained.concerns(src)
+        matches!(self.fetch, Fetch::Fetching(_)) || self.contained.concerns(src)
     }
 
-    /// What the state contains is not told again.
+    /// Discards the messages that the state contains, and reports those that are missing from it.
     fn leave_out(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let left_out = self.contained.leave_out(batch);
         for owed in left_out.owed {
@@ -473,7 +488,7 @@ impl StateTransfer {
     /// Reports a duplicate whose first delivery was undone by a state that lacks it. The provider
     /// delivers it now, so the two members diverge.
     pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
-        if let Fetch::Asking(a) = &mut self.fetch {
+        if let Fetch::Fetching(a) = &mut self.fetch {
             a.held.ordered_again(author, seqno);
         } else if self.counters.states_received > 0 && !self.contained.applied.has(author, seqno) {
             report_missing(author, 1, cx);
@@ -501,11 +516,11 @@ fn report_missing(from: Uuid, count: u64, cx: &mut Cx<'_>) {
     cx.notify_app(AppEvent::MissingFromState { from, count });
 }
 
-/// What the exception of a peer says.
-fn words(m: &Message) -> Arc<str> {
+/// Extracts the message of the exception in a STATE_EX.
+fn failure_reason(m: &Message) -> Arc<str> {
     let bytes = m.body.as_bytes().cloned().unwrap_or_default();
     let exception = Exception::decode_nullable(&mut Reader::new(bytes)).ok().flatten();
-    let said = exception.and_then(|e| e.message.or(e.class));
-    let said = said.unwrap_or_else(|| String::from("it gave no reason"));
-    said.chars().take(MOST_WORDS).collect::<String>().into()
+    let reason = exception.and_then(|e| e.message.or(e.class));
+    let reason = reason.unwrap_or_else(|| String::from("no reason given"));
+    reason.chars().take(MAX_REASON_CHARS).collect::<String>().into()
 }

@@ -1,4 +1,4 @@
-//! What waits above the network for a state: multicasts and views, in order.
+//! Multicasts and views that a requester holds, in order, during a state transfer.
 
 use super::applied::Applied;
 use crate::types::state_contents::{Contents, Inclusion};
@@ -8,10 +8,11 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// A message without flow control counts at least this much, so that empty ones are bounded too.
-const LEAST: u64 = 128;
+/// Minimum cost of a message without flow control, in bytes, so that empty messages are bounded
+/// too.
+const MIN_COST: u64 = 128;
 
-/// One thing that waits.
+/// An entry of [`Held`].
 #[derive(Debug)]
 pub(super) enum Item {
     Messages(Batch),
@@ -20,8 +21,8 @@ pub(super) enum Item {
     OrderedAgain(Uuid, i64),
 }
 
-/// Everything that waits. Messages with flow control are not counted here: as long as they are not
-/// consumed, their senders get no new credit.
+/// The queue of held messages and views. Messages with flow control do not count towards its limit,
+/// because their senders get no new credit until they are consumed.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     items: VecDeque<Item>,
@@ -41,22 +42,22 @@ impl Held {
 
     pub(super) fn messages(&mut self, batch: Batch) {
         let exempt = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
-        self.exempt += exempt.map(|m| (m.length() as u64).max(LEAST)).sum::<u64>();
+        self.exempt += exempt.map(|m| (m.length() as u64).max(MIN_COST)).sum::<u64>();
         self.messages += batch.len() as u64;
         if !batch.is_empty() {
             self.items.push_back(Item::Messages(batch));
         }
     }
 
-    /// Takes the credit of held messages as long as the bytes without flow control stay
-    /// within `limit`. The messages are still acknowledged only when they are consumed.
+    /// Detaches and returns the credit of held messages, as long as the bytes without flow control
+    /// stay within `limit`. The messages are still acknowledged only when they are consumed.
     pub(super) fn take_credit(&mut self, limit: u64) -> Vec<Consumed> {
         let mut credit = Vec::new();
         for item in &mut self.items {
             let Item::Messages(batch) = item else { continue };
             let src = batch.src;
             batch.retain(|m| {
-                let cost = (m.length() as u64).max(LEAST);
+                let cost = (m.length() as u64).max(MIN_COST);
                 if m.receipt.pool != Pool::Exempt && self.exempt + cost <= limit {
                     self.exempt += cost;
                     let Receipt { rsvp, place, .. } = m.receipt;
@@ -69,30 +70,33 @@ impl Held {
         credit
     }
 
-    /// Whether a view that contains `member` is held.
+    /// Returns whether a view that contains `member` is held.
     pub(super) fn has_view_with(&self, member: Uuid) -> bool {
         self.items.iter().any(|item| matches!(item, Item::View(v) if v.contains(member)))
     }
 
-    /// Bytes of messages without flow control.
+    /// Returns the bytes of held messages without flow control.
     pub(super) fn exempt(&self) -> u64 {
         self.exempt
     }
 
-    /// The highest number that waits of each sender.
+    /// Returns the highest held seqno of each sender.
     pub(super) fn highest(&self) -> BTreeMap<Uuid, i64> {
         let mut highest = BTreeMap::new();
         for item in &self.items {
             let Item::Messages(batch) = item else { continue };
             for (of, n) in batch.messages().iter().filter_map(|m| m.numbered(batch.src)) {
-                highest.entry(of).and_modify(|most| *most = n.max(*most)).or_insert(n);
+                highest
+                    .entry(of)
+                    .and_modify(|max_seqno| *max_seqno = n.max(*max_seqno))
+                    .or_insert(n);
             }
         }
         highest
     }
 
-    /// The stream positions of the ordered messages that arrived before the last view that `is_merge`
-    /// accepts.
+    /// Returns the stream positions of the ordered messages that arrived before the last view that
+    /// `is_merge` accepts.
     pub(super) fn ordered_before(&self, is_merge: impl Fn(&View) -> bool) -> Vec<(Uuid, i64)> {
         let merge = self.items.iter().rposition(|i| matches!(i, Item::View(v) if is_merge(v)));
         let batches = self.items.iter().take(merge.unwrap_or(0)).filter_map(|item| match item {
@@ -102,26 +106,28 @@ impl Held {
         batches.flatten().filter_map(|m| m.ordered.as_ref().map(|o| (o.by, o.number))).collect()
     }
 
-    /// Everything, in order.
+    /// Returns all entries in arrival order.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.items.into_iter()
     }
 
-    /// How many messages wait.
+    /// Returns the number of held messages.
     pub(super) fn len(&self) -> u64 {
         self.messages
     }
 }
 
-/// Up to where a state contains the multicasts of each sender. Views change nothing in it: who has left may
-/// come back by a merge, and with messages that the state contains.
+/// The highest seqno of each sender that the fetched state contains.
+///
+/// View changes do not affect it: a departed member may return in a merge, with messages that the
+/// state contains.
 #[derive(Debug, Default)]
 pub(super) struct Contained {
     upto: BTreeMap<Uuid, i64>,
-    /// Of whom something came that is not contained.
+    /// Senders from which a regular message beyond the state arrived in this turn.
     passed: Vec<Uuid>,
     pub(super) applied: Applied,
-    /// What the application has now: its last state, and what was delivered since.
+    /// The application's current contents: its last state and the messages delivered since.
     pub(super) contents: Contents,
 }
 
@@ -129,19 +135,20 @@ pub(super) struct Contained {
 #[derive(Debug, Default)]
 pub(super) struct LeftOut {
     pub(super) owed: Vec<Consumed>,
-    /// How many of them are [`Inclusion::Missing`].
+    /// The number of these messages that are [`Inclusion::Missing`].
     pub(super) missing: u64,
 }
 
 impl Contained {
-    /// A new state contains this.
+    /// Records the contents of a newly fetched state.
     pub(super) fn set(&mut self, state: Contents) {
         self.passed.clear();
         self.upto = state.senders().collect();
         self.contents.replace(state);
     }
 
-    /// See [`StateEvent::Skipped`](crate::StateEvent::Skipped). The last state may contain some of them.
+    /// Records a gap; see [`StateEvent::Skipped`](crate::StateEvent::Skipped). The last state may
+    /// contain some of the skipped messages.
     pub(super) fn skip(&mut self, of: Uuid, after: i64, last: i64) {
         let in_state = self.upto.get(&of).copied().unwrap_or(0);
         self.contents.skip(of, after.max(in_state), last);
@@ -151,7 +158,8 @@ impl Contained {
         *self = Self::default();
     }
 
-    /// What was delivered by this member, and what came with its state and was not delivered yet.
+    /// Raises `delivered` to cover messages that this member's fetched state contains but that have
+    /// not been delivered here yet.
     pub(super) fn added_to(&self, mut delivered: Digest) -> Digest {
         for (m, upto) in &self.upto {
             if let Some(pair) = delivered.get(*m)
@@ -164,13 +172,13 @@ impl Contained {
         delivered
     }
 
-    /// Whether it contains anything of `src`.
+    /// Returns whether messages of `src` must still be checked against the state.
     pub(super) fn concerns(&self, src: Uuid) -> bool {
         self.upto.contains_key(&src)
     }
 
-    /// Removes from `batch` what the state contains, and what can no longer be delivered in order.
-    /// Requests are marked instead: their callers wait for an answer.
+    /// Removes from `batch` the messages that the state contains or that can no longer be delivered
+    /// in order. RPC requests are marked instead, because their callers wait for a response.
     pub(super) fn leave_out(&mut self, batch: &mut Batch) -> LeftOut {
         let (src, oob) = (batch.src, batch.oob);
         let mut left_out = LeftOut::default();
@@ -222,8 +230,11 @@ impl Contained {
         Inclusion::Later
     }
 
-    /// The end of a turn. Ordered messages come in order: once one has come that is not contained, no
-    /// contained one follows, but for those out of band that came in the same turn and made it be the next.
+    /// Stops tracking senders that have advanced beyond the state.
+    ///
+    /// Regular messages arrive in order, so no contained message follows one that is not contained.
+    /// The exception is an OOB message of the same turn that filled the gap before it, which is why
+    /// this waits for the end of the turn.
     pub(super) fn end_turn(&mut self) {
         for src in self.passed.drain(..) {
             self.upto.remove(&src);

@@ -1,40 +1,41 @@
-//! A state that comes in parts: what has come, what the application has taken, and what the
-//! provider may send.
+//! The requester's accounting for a streamed state: bytes received, bytes consumed by the
+//! application, and the window granted to the provider.
 
 use super::cut::Cut;
-use super::room::{RoomPayload, Wish};
+use super::window::{WindowAction, WindowUpdate};
 use crate::types::capabilities;
 use crate::{Consumed, Message, Time, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The provider is told again what it may send when nothing has moved for so long: what told it
-/// before may have been lost.
-pub(super) const REPEAT: Duration = Duration::from_millis(300);
-/// It is told when the application has taken this part of the window.
-const SHARE: u64 = 4;
+/// The idle time after which a window update is repeated, because it may have been lost.
+pub(super) const REPEAT_INTERVAL: Duration = Duration::from_millis(300);
+/// An update is sent once the application has consumed `window / UPDATE_DIVISOR` bytes.
+const UPDATE_DIVISOR: u64 = 4;
 
-/// One attempt to get a state from one member.
+/// One attempt to fetch a state from one provider.
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) provider: Uuid,
     pub(super) attempt: u64,
-    /// What the state contains.
+    /// The messages that the state contains.
     pub(super) cut: Cut,
-    /// Bytes that have come. Over a connection (STATE_SOCK) it is the application that sees them.
+    /// Bytes received. With STATE_SOCK, the application reads the connection and reports this
+    /// count.
     arrived: u64,
     taken: u64,
-    /// Up to here the provider was told that it may send.
+    /// The byte offset up to which the provider was allowed to send.
     granted: u64,
-    /// What the taking of parts with flow control owes, by where they end.
+    /// The credit of each unconsumed chunk, keyed by the chunk's end offset.
     owed: VecDeque<(u64, Consumed)>,
-    /// The provider has said that this is all; the application has it all.
+    /// Whether STATE_EOF has arrived. `taken_all` is whether the application has consumed
+    /// everything.
     pub(super) sent_all: bool,
     pub(super) taken_all: bool,
-    /// When something last came or was taken.
-    pub(super) moved: Time,
-    told: Time,
+    /// The last time that data arrived or was consumed.
+    pub(super) last_progress: Time,
+    last_update: Time,
 }
 
 impl Incoming {
@@ -49,8 +50,8 @@ impl Incoming {
             owed: VecDeque::new(),
             sent_all: false,
             taken_all: false,
-            moved: now,
-            told: now,
+            last_progress: now,
+            last_update: now,
         }
     }
 
@@ -58,62 +59,62 @@ impl Incoming {
         self.arrived
     }
 
-    /// A part of so many bytes has come.
+    /// Records the arrival of a chunk of `bytes` bytes.
     pub(super) fn part(&mut self, bytes: u64, owed: Consumed, now: Time) {
         self.arrived += bytes;
         self.owed.push_back((self.arrived, owed));
-        self.moved = now;
+        self.last_progress = now;
     }
 
-    /// The application has taken so many bytes; what it owes for them. `by_socket`: it was the one
-    /// to see them come.
+    /// Records that the application has consumed the state up to offset `upto`, and returns the
+    /// credit that this frees. With `by_socket`, the application received the bytes itself.
     pub(super) fn took(&mut self, upto: u64, by_socket: bool, now: Time) -> Vec<Consumed> {
         if by_socket {
             self.arrived = self.arrived.max(upto);
         }
         let upto = upto.min(self.arrived);
         if upto > self.taken {
-            (self.taken, self.moved) = (upto, now);
+            (self.taken, self.last_progress) = (upto, now);
         }
         let done = self.owed.iter().take_while(|(end, _)| *end <= upto).count();
         self.owed.drain(..done).map(|(_, owed)| owed).collect()
     }
 
-    /// What all parts owe: nobody wants them any more.
+    /// Abandons the attempt and returns the credit of all unconsumed chunks.
     pub(super) fn give_up(self) -> impl Iterator<Item = Consumed> {
         self.owed.into_iter().map(|(_, owed)| owed)
     }
 
-    /// Whether the provider is the one to do something now.
+    /// Returns whether progress depends on the provider rather than on the application.
     pub(super) fn awaits_provider(&self) -> bool {
         if self.sent_all {
             return false;
         }
         let idle = self.arrived == self.taken;
-        // Members of other toolkits know their room by flow control, which is not seen here.
+        // A JGroups provider is limited by flow control, whose credit is not visible here.
         idle || capabilities::is_rgroups(self.provider) && self.arrived < self.granted
     }
 
-    /// Whether the application has everything there is.
+    /// Returns whether the whole state was sent and consumed.
     pub(super) fn complete(&self) -> bool {
         self.sent_all && self.taken_all
     }
 
-    /// When the provider must be told again, if it is to be told at all.
+    /// Returns when the window update must be repeated, or `None` if the provider needs no updates.
     pub(super) fn repeat_at(&self) -> Option<Time> {
-        let tells = capabilities::is_rgroups(self.provider) && !self.sent_all;
-        tells.then(|| self.told.max(self.moved) + REPEAT)
+        let needs_updates = capabilities::is_rgroups(self.provider) && !self.sent_all;
+        needs_updates.then(|| self.last_update.max(self.last_progress) + REPEAT_INTERVAL)
     }
 
-    /// What the provider may send now, if it is time to say so.
-    pub(super) fn room(&mut self, window: u64, now: Time) -> Option<Message> {
+    /// Returns a window update, if one is due.
+    pub(super) fn window_update(&mut self, window: u64, now: Time) -> Option<Message> {
         let due = self.repeat_at()? <= now || self.granted == 0;
         let upto = self.taken + window;
-        if !due && upto < self.granted + window / SHARE {
+        if !due && upto < self.granted + window / UPDATE_DIVISOR {
             return None;
         }
-        (self.granted, self.told) = (upto, now);
-        let room = RoomPayload { attempt: self.attempt, wish: Wish::Upto(upto) };
-        Some(room.message(self.provider))
+        (self.granted, self.last_update) = (upto, now);
+        let update = WindowUpdate { attempt: self.attempt, action: WindowAction::Upto(upto) };
+        Some(update.message(self.provider))
     }
 }

@@ -1,17 +1,21 @@
-//! State transfer: STATE_TRANSFER, STATE and STATE_SOCK (WIRE §21).
+//! State transfer: JGroups `STATE_TRANSFER`, `STATE` and `STATE_SOCK`.
 //!
-//! A member that is asked *cuts* its history: at the end of a turn it takes the digest of what was
-//! delivered and puts the request into the application's queue, so that the application has seen
-//! exactly what the digest says when it reads the request ([`serve`]). The member that asks holds
-//! back multicasts and views from its question on; of those that the state contains it drops what is
-//! held and what still comes, the others go up after the state ([`fetch`]). No window is moved, so
-//! nothing has to be sent again, and the cut is exact; [`cut`] says when it can be made.
+//! The provider *cuts* its history: at the end of a turn, it takes the digest of the delivered
+//! messages and appends the request to the event queue. When the application reads the request, it
+//! has therefore seen exactly the messages in the digest ([`serve`]). [`cut`] decides when a cut is
+//! possible.
 //!
-//! The state travels in one message (STATE_TRANSFER), in parts of which no more are on their way
-//! than the reader has room for (STATE: [`outgoing`], [`receive`]), or over a connection that the
-//! applications' side opens and reads (STATE_SOCK).
+//! The requester holds multicasts and views from the time of its request. It discards the messages
+//! that the state contains, whether they are held or arrive later, and delivers the others after
+//! the state ([`fetch`]). No receive window is moved, so the cut is exact without any
+//! retransmission.
 //!
-//! JGroups members are served and asked in the same way; they replace their windows by the digest.
+//! The state is sent in one message (STATE_TRANSFER), in chunks limited by the requester's window
+//! (STATE: [`outgoing`], [`receive`]), or over a connection that the application side opens and
+//! reads (STATE_SOCK).
+//!
+//! JGroups members act as providers and requesters in the same way, except that a JGroups requester
+//! overwrites its receive windows with the digest.
 
 mod applied;
 mod config;
@@ -22,16 +26,16 @@ mod held;
 mod incoming;
 mod outgoing;
 mod receive;
-mod room;
 mod serve;
+mod window;
 
 pub use self::config::{StateConfig, StateSettings, StateSockConfig, StateTransferConfig};
 pub use crate::types::state_contents::{Contents, Inclusion};
 
 use self::dialect::Dialect;
 use self::fetch::Fetch;
-use self::room::RoomPayload;
 use self::serve::Serving;
+use self::window::WindowUpdate;
 use crate::stack::app::StateEnd;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::stack::size::LARGEST;
@@ -45,26 +49,26 @@ use crate::{
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// The wait of [`fetch`] is over.
+/// The requester's next deadline (see [`fetch`]).
 const FETCH: TimerKey = TimerKey(0);
-/// The wait of [`serve`] is over.
+/// The next deadline of a request that waits for a cut (see [`serve`]).
 const FLUSH: TimerKey = TimerKey(1);
-/// Somebody who reads a state may have been silent for too long.
+/// The next idle timeout of an outgoing stream.
 const STREAMS: TimerKey = TimerKey(2);
-/// Parts have left: more may follow.
+/// Resumes outgoing streams after flow control has admitted chunks.
 const MORE: TimerKey = TimerKey(3);
 
-/// The layer. See the module documentation.
+/// The state transfer layer. See the module documentation.
 #[derive(Debug)]
 pub struct StateTransfer {
     settings: StateSettings,
     fetch: Fetch,
-    /// How often a member was asked for a state.
+    /// The number of state requests sent, which identifies the current attempt.
     attempts: u64,
-    /// Members of other toolkits whose states were given up in the middle. They do not know, and
-    /// say yet how that ended; it says nothing of what they are asked for next.
+    /// JGroups providers whose transfers this member aborted. They are unaware of that and still
+    /// send STATE_EOF or STATE_EX, which must not be attributed to the next request.
     unfinished: BTreeSet<Uuid>,
-    /// What the last state contains and may still arrive.
+    /// The messages that the last fetched state contains, some of which may still arrive.
     contained: fetch::Contained,
     serving: Serving,
     counters: Counters,
@@ -83,7 +87,7 @@ struct Counters {
 }
 
 impl StateTransfer {
-    /// With the settings of one of the three protocols.
+    /// Creates the layer from the configuration of one of the three protocols.
     #[must_use]
     pub fn new(config: impl Into<StateSettings>) -> Self {
         Self {
@@ -97,7 +101,7 @@ impl StateTransfer {
         }
     }
 
-    /// Takes the messages of this layer out of a batch.
+    /// Removes this layer's messages from a batch and handles them.
     fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let id = self.settings.dialect.id();
@@ -110,35 +114,35 @@ impl StateTransfer {
             }
         });
         for (header, m) in taken {
-            let Some(said) = self.settings.dialect.read(header) else {
+            let Some(parsed) = self.settings.dialect.read(header) else {
                 cx.mark_consumed(Consumed::one(src, m.receipt));
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 continue;
             };
-            if said.kind == StreamingKind::Part && !m.has(Flags::NO_RELIABILITY) {
-                // Whoever takes a part settles it.
-                self.part(src, &m, cx);
+            if parsed.kind == StreamingKind::Part && !m.has(Flags::NO_RELIABILITY) {
+                // `on_chunk` is responsible for marking the message consumed.
+                self.on_chunk(src, &m, cx);
                 continue;
             }
             cx.mark_consumed(Consumed::one(src, m.receipt));
-            if said.kind == StreamingKind::Failure && m.has(Flags::NO_RELIABILITY) {
+            if parsed.kind == StreamingKind::Failure && m.has(Flags::NO_RELIABILITY) {
                 self.cut_delayed(src, cx);
                 continue;
             }
-            let end = matches!(said.kind, StreamingKind::Eof | StreamingKind::Failure);
+            let end = matches!(parsed.kind, StreamingKind::Eof | StreamingKind::Failure);
             if end && self.unfinished.remove(&src) {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
                 continue;
             }
-            match said.kind {
-                StreamingKind::Request => self.requested(src, &said, &m, cx),
-                StreamingKind::Response => self.answered(src, &said, &m, cx),
-                StreamingKind::Part => match RoomPayload::read(&m) {
-                    Some(room) => self.told_room(src, room, cx),
+            match parsed.kind {
+                StreamingKind::Request => self.on_request(src, &parsed, &m, cx),
+                StreamingKind::Response => self.on_response(src, &parsed, &m, cx),
+                StreamingKind::Part => match WindowUpdate::read(&m) {
+                    Some(update) => self.on_window_update(src, update, cx),
                     None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 },
-                StreamingKind::Eof => self.all_sent(src, cx),
-                StreamingKind::Failure => self.refused(src, &m, cx),
+                StreamingKind::Eof => self.on_eof(src, cx),
+                StreamingKind::Failure => self.on_refusal(src, &m, cx),
             }
         }
     }
@@ -194,16 +198,16 @@ impl Protocol for StateTransfer {
         }
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        let passes = !self.concerns(row.numbered_by())
-            && row
+    fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        let passes = !self.concerns(run.numbered_by())
+            && run
                 .own_span()
-                .is_none_or(|(first, last)| self.contained.applied.advance(row.src, first, last));
+                .is_none_or(|(first, last)| self.contained.applied.advance(run.src, first, last));
         if !passes {
             return RunFlow::Split;
         }
-        if let Some((_, _, last)) = row.span() {
-            self.contained.contents.add(row.numbered_by(), last);
+        if let Some((_, _, last)) = run.span() {
+            self.contained.contents.add(run.numbered_by(), last);
         }
         RunFlow::Pass
     }
@@ -246,7 +250,7 @@ impl Protocol for StateTransfer {
                 self.contained.applied.enter(view);
                 self.unfinished.retain(|m| view.contains(*m));
                 for gone in self.serving.gone(view) {
-                    self.abandon(gone, "the other member has left", cx);
+                    self.abandon(gone, "the requester left the group", cx);
                 }
                 self.fetch_in_view(view, cx)
             }
@@ -259,7 +263,7 @@ impl Protocol for StateTransfer {
             FETCH => self.fetch_timer(cx),
             STREAMS => self.watch_streams(cx),
             MORE => self.pump_all(cx),
-            // FLUSH only makes sure that there is a turn, which ends with a look at the requests.
+            // FLUSH only forces a turn; `end_turn` then checks the waiting requests.
             _ => {}
         }
     }
@@ -268,8 +272,8 @@ impl Protocol for StateTransfer {
         self.answer_sent(key, how, cx);
     }
 
-    /// Nothing is on its way through the stack now: the one moment at which it is known exactly
-    /// what the application was given.
+    /// Cuts the history for waiting requests. Only at the end of a turn, when no message is in
+    /// transit through the stack, is it known exactly which messages the application was given.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.contained.end_turn();
         self.cut_where_possible(cx);
@@ -302,12 +306,13 @@ impl Protocol for StateTransfer {
     }
 }
 
-/// What this member has delivered.
+/// Returns the digest of the messages that this member has delivered.
 fn own_digest(cx: &Cx<'_>) -> Digest {
     let Some(mut digest) = cx.ask_below(|reply| Query::Digest(reply)) else {
         return Digest::default();
     };
-    // In uniform order the last multicasts of the sequencer may wait between the windows and here.
+    // In uniform order, the sequencer's latest multicasts may be held between the receive windows
+    // and this layer.
     if let Some(&of) = cx.group().members().first()
         && let Some(pair) = digest.get(of)
         && let Some(delivered) =

@@ -1,15 +1,14 @@
-//! A state on its way to one member in parts.
+//! The provider's side of a streamed state transfer.
 //!
-//! A member of this toolkit says how much it has room for, and parts for it are exempt from flow
-//! control: so a reader that is slow delays nothing else that goes to it, and messages that it does
-//! not read delay no state. To a JGroups member parts are messages like others, which wait for its
-//! credit.
+//! An rgroups requester advertises a window, and its chunks are exempt from flow control. A slow
+//! reader of the state therefore delays no other messages, and unread messages do not delay the
+//! state. Chunks for a JGroups requester are ordinary messages that wait for its credit.
 
 use super::StateTransfer;
 use super::dialect::Dialect;
-use super::room::{RoomPayload, Wish};
 use super::serve::Step;
-use crate::stack::size::carried_below;
+use super::window::{WindowAction, WindowUpdate};
+use crate::stack::size::payload_limit_below;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
@@ -23,56 +22,58 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// So many bytes in parts may wait for the credit of a JGroups member; the rest waits here.
-const UNDER_WAY: u64 = 256_000;
-/// While a state is on its way to a JGroups member no stability is reported, which is said again
-/// this often.
-const RENEW: Duration = Duration::from_secs(5);
-/// For so long each time.
-const UNSTABLE: Duration = Duration::from_secs(10);
+/// Maximum bytes of chunks that wait for the credit of a JGroups requester. The rest is queued
+/// here.
+const MAX_UNADMITTED_BYTES: u64 = 256_000;
+/// The interval at which the suspension of STABLE is renewed while a state is streamed to a JGroups
+/// requester.
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// The duration of each such suspension.
+const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
 
-/// Tokens of parts are told from those of whole states by this bit.
+/// The bit that distinguishes the send tokens of chunks from those of whole states.
 pub(super) const PART: u64 = 1 << 63;
 
-/// The answer to one request.
+/// The stream that responds to one request.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) request: u64,
     queue: VecDeque<Bytes>,
     sent: u64,
-    /// Whether the application hears how far parts have left.
+    /// Whether the application supplied the state in one piece, in which case it gets no progress
+    /// events.
     whole: bool,
-    room: Room,
+    limit: SendLimit,
     end: End,
-    /// When anything was last heard of the reader, or from the application.
-    pub(super) heard: Time,
+    /// The last activity of the requester or the application.
+    pub(super) last_activity: Time,
     renewed: Time,
 }
 
 #[derive(Debug)]
-enum Room {
-    /// The reader says so: in this attempt, up to this byte. Nothing yet: what it last said of an
-    /// earlier attempt.
-    Told { attempt: u64, upto: u64 },
-    /// Flow control; so many parts have not left.
-    Credit { under_way: u64 },
+enum SendLimit {
+    /// The window of an rgroups requester: its attempt and the byte offset up to which to send.
+    /// While `upto` is 0, no update has arrived and `attempt` is the last one seen earlier.
+    Window { attempt: u64, upto: u64 },
+    /// Flow control, with the number of chunks that it has not admitted yet.
+    Credit { unadmitted: u64 },
 }
 
 #[derive(Debug)]
 enum End {
-    /// The application has more.
+    /// The application has more data.
     Open,
-    /// When everything has left, the end follows; and who waits for that.
+    /// The application has finished. STATE_EOF follows the last chunk and resolves the token.
     After(Option<SendToken>),
 }
 
 impl Outgoing {
-    /// Whether the reader is the one to say or to take something.
-    fn awaits_reader(&self) -> bool {
-        match self.room {
-            // It says what it has room for again and again.
-            Room::Told { .. } => true,
-            Room::Credit { under_way } => under_way > 0,
+    /// Returns whether progress depends on the requester.
+    fn awaits_requester(&self) -> bool {
+        match self.limit {
+            // The requester repeats its window updates, so it is never legitimately silent.
+            SendLimit::Window { .. } => true,
+            SendLimit::Credit { unadmitted } => unadmitted > 0,
         }
     }
 
@@ -85,7 +86,7 @@ impl Outgoing {
 }
 
 impl StateTransfer {
-    /// The beginning of a state: STATE_RSP.
+    /// Starts a stream by sending STATE_RSP.
     pub(super) fn begin_stream(
         &mut self,
         to: Uuid,
@@ -100,35 +101,35 @@ impl StateTransfer {
             false => cut,
         };
         let mut m = cut.answer(self.settings.dialect, to, socket, Body::Empty);
-        let ours = capabilities::is_rgroups(to);
+        let is_rgroups = capabilities::is_rgroups(to);
         exempt(&mut m, to);
         cx.send_down(m);
-        let room = match ours {
+        let limit = match is_rgroups {
             true => {
                 let attempt = self.serving.attempts.get(&to).copied().unwrap_or(0);
-                Room::Told { attempt, upto: 0 }
+                SendLimit::Window { attempt, upto: 0 }
             }
-            false => Room::Credit { under_way: 0 },
+            false => SendLimit::Credit { unadmitted: 0 },
         };
         let out = Outgoing {
             request,
             queue: VecDeque::new(),
             sent: 0,
             whole,
-            room,
+            limit,
             end: End::Open,
-            heard: cx.now,
+            last_activity: cx.now,
             renewed: cx.now,
         };
-        self.serving.open.insert(to, Step::Giving(out));
+        self.serving.open.insert(to, Step::Streaming(out));
         self.watch_streams(cx);
     }
 
-    /// More of it.
-    pub(super) fn give_part(&mut self, to: Uuid, bytes: &Bytes, cx: &mut Cx<'_>) {
-        let Some(Step::Giving(out)) = self.serving.open.get_mut(&to) else { return };
-        if let Room::Credit { under_way: 0 } = out.room {
-            out.heard = cx.now;
+    /// Queues more data from the application.
+    pub(super) fn queue_chunk(&mut self, to: Uuid, bytes: &Bytes, cx: &mut Cx<'_>) {
+        let Some(Step::Streaming(out)) = self.serving.open.get_mut(&to) else { return };
+        if let SendLimit::Credit { unadmitted: 0 } = out.limit {
+            out.last_activity = cx.now;
         }
         if !bytes.is_empty() {
             out.queue.push_back(bytes.clone());
@@ -136,27 +137,32 @@ impl StateTransfer {
         self.pump(to, cx);
     }
 
-    /// That was all.
-    pub(super) fn give_end(&mut self, to: Uuid, token: Option<SendToken>, cx: &mut Cx<'_>) {
-        if let Some(Step::Giving(out)) = self.serving.open.get_mut(&to) {
+    /// Marks the end of the application's data.
+    pub(super) fn queue_end(&mut self, to: Uuid, token: Option<SendToken>, cx: &mut Cx<'_>) {
+        if let Some(Step::Streaming(out)) = self.serving.open.get_mut(&to) {
             out.end = End::After(token);
         }
         self.pump(to, cx);
     }
 
-    /// Sends what there is room for.
+    /// Sends as many queued chunks as the send limit allows.
     fn pump(&mut self, to: Uuid, cx: &mut Cx<'_>) {
-        let most = carried_below(&Headers::default(), cx).min(self.settings.part as u64);
+        let max_chunk =
+            payload_limit_below(&Headers::default(), cx).min(self.settings.chunk_size as u64);
         let dialect = self.settings.dialect;
-        let Some(Step::Giving(out)) = self.serving.open.get_mut(&to) else { return };
+        let Some(Step::Streaming(out)) = self.serving.open.get_mut(&to) else { return };
         let before = out.sent;
         while let Some(next) = out.queue.front_mut() {
-            let room = match &out.room {
-                Room::Told { upto, .. } => upto.saturating_sub(out.sent),
-                Room::Credit { under_way } if *under_way * most < UNDER_WAY => u64::MAX,
-                Room::Credit { .. } => 0,
+            let limit = match &out.limit {
+                SendLimit::Window { upto, .. } => upto.saturating_sub(out.sent),
+                SendLimit::Credit { unadmitted }
+                    if *unadmitted * max_chunk < MAX_UNADMITTED_BYTES =>
+                {
+                    u64::MAX
+                }
+                SendLimit::Credit { .. } => 0,
             };
-            let n = most.min(room).min(next.len() as u64);
+            let n = max_chunk.min(limit).min(next.len() as u64);
             if n == 0 {
                 break;
             }
@@ -167,10 +173,10 @@ impl StateTransfer {
             out.sent += n;
             let body = Body::Bytes(Some(piece));
             let mut m = dialect.message(to, StreamingKind::Part, None, None, body);
-            match &mut out.room {
-                Room::Told { .. } => exempt(&mut m, to),
-                Room::Credit { under_way } => {
-                    *under_way += 1;
+            match &mut out.limit {
+                SendLimit::Window { .. } => exempt(&mut m, to),
+                SendLimit::Credit { unadmitted } => {
+                    *unadmitted += 1;
                     m.token = Some(cx.own_token(PART | out.request));
                 }
             }
@@ -180,21 +186,24 @@ impl StateTransfer {
             cx.notify_app(AppEvent::StateSent { request: out.request, bytes: out.sent });
         }
         self.counters.bytes_sent += out.sent - before;
-        if let Room::Credit { .. } = out.room
-            && cx.now >= out.renewed + RENEW
+        if let SendLimit::Credit { .. } = out.limit
+            && cx.now >= out.renewed + RENEW_INTERVAL
         {
             out.renewed = cx.now;
-            cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::State(to), UNSTABLE));
+            cx.raise(
+                Dir::Down,
+                StabilityEvent::SuspendStable(Suspension::State(to), STABLE_SUSPENSION),
+            );
         }
-        let left = out.queue.is_empty() && matches!(out.end, End::After(_));
-        if left {
+        let finished = out.queue.is_empty() && matches!(out.end, End::After(_));
+        if finished {
             self.end_stream(to, cx);
         }
     }
 
-    /// STATE_EOF: everything has left.
+    /// Sends STATE_EOF after the last chunk.
     fn end_stream(&mut self, to: Uuid, cx: &mut Cx<'_>) {
-        let Some(Step::Giving(out)) = self.serving.open.remove(&to) else { return };
+        let Some(Step::Streaming(out)) = self.serving.open.remove(&to) else { return };
         let mut m = self.settings.dialect.message(to, StreamingKind::Eof, None, None, Body::Empty);
         exempt(&mut m, to);
         cx.send_down(m);
@@ -205,62 +214,69 @@ impl StateTransfer {
         }
     }
 
-    /// A part has left, or could not.
-    pub(super) fn part_left(&mut self, key: u64, how: &Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+    /// Handles the result of sending a chunk.
+    pub(super) fn on_chunk_sent(
+        &mut self,
+        key: u64,
+        how: &Result<(), SendRefusal>,
+        cx: &mut Cx<'_>,
+    ) {
         let request = key & !PART;
-        let of = |s: &Step| matches!(s, Step::Giving(out) if out.request == request);
+        let of = |s: &Step| matches!(s, Step::Streaming(out) if out.request == request);
         let found = self.serving.open.iter_mut().find(|(_, s)| of(s));
-        let Some((to, Step::Giving(out))) = found else { return };
+        let Some((to, Step::Streaming(out))) = found else { return };
         let to = *to;
-        out.heard = cx.now;
-        match (how, &mut out.room) {
-            (Ok(()), Room::Credit { under_way }) => {
-                *under_way = under_way.saturating_sub(1);
-                // Not at once: the part may have left before others that were sent with it.
+        out.last_activity = cx.now;
+        match (how, &mut out.limit) {
+            (Ok(()), SendLimit::Credit { unadmitted }) => {
+                *unadmitted = unadmitted.saturating_sub(1);
+                // Deferred to preserve order: other chunks of the same burst may not have been sent
+                // yet.
                 cx.arm(super::MORE, cx.now);
             }
-            (Ok(()), Room::Told { .. }) => {}
-            (Err(_), _) => self.abandon(to, "it could not be sent", cx),
+            (Ok(()), SendLimit::Window { .. }) => {}
+            (Err(_), _) => self.abandon(to, "failed to send a chunk", cx),
         }
     }
 
-    /// Parts have left, and there is room for more.
+    /// Resumes all streams after flow control has admitted chunks.
     pub(super) fn pump_all(&mut self, cx: &mut Cx<'_>) {
-        let readers: Vec<Uuid> = self.serving.open.keys().copied().collect();
-        readers.into_iter().for_each(|to| self.pump(to, cx));
+        let requesters: Vec<Uuid> = self.serving.open.keys().copied().collect();
+        requesters.into_iter().for_each(|to| self.pump(to, cx));
     }
 
-    /// The reader says what it has room for.
-    pub(super) fn told_room(&mut self, src: Uuid, room: RoomPayload, cx: &mut Cx<'_>) {
-        let Some(Step::Giving(out)) = self.serving.open.get_mut(&src) else {
+    /// Handles a window update from a requester.
+    pub(super) fn on_window_update(&mut self, src: Uuid, update: WindowUpdate, cx: &mut Cx<'_>) {
+        let Some(Step::Streaming(out)) = self.serving.open.get_mut(&src) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        let Room::Told { attempt, upto } = &mut out.room else { return };
-        if room.attempt < *attempt || room.attempt == *attempt && *upto == 0 {
-            // Of an earlier attempt: what it says is over.
+        let SendLimit::Window { attempt, upto } = &mut out.limit else { return };
+        if update.attempt < *attempt || update.attempt == *attempt && *upto == 0 {
+            // The update belongs to an earlier attempt.
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        out.heard = cx.now;
-        let same = room.attempt == *attempt;
-        match room.wish {
-            Wish::Upto(told) => {
-                *upto = if same { told.max(*upto) } else { told.max(1) };
-                *attempt = room.attempt;
-                self.serving.attempts.insert(src, room.attempt);
+        out.last_activity = cx.now;
+        let same = update.attempt == *attempt;
+        match update.action {
+            WindowAction::Upto(offset) => {
+                *upto = if same { offset.max(*upto) } else { offset.max(1) };
+                *attempt = update.attempt;
+                self.serving.attempts.insert(src, update.attempt);
                 self.pump(src, cx);
             }
-            Wish::Stop => {
-                self.serving.attempts.insert(src, room.attempt);
-                self.abandon(src, "it is no longer wanted", cx);
+            WindowAction::Stop => {
+                self.serving.attempts.insert(src, update.attempt);
+                self.abandon(src, "the requester cancelled the transfer", cx);
             }
         }
     }
 
-    /// The application hears that its answer is of no more use; whoever waits for its end too.
+    /// Aborts the transfer to `to`. Notifies the application and fails any operation that waits for
+    /// the end of the stream.
     pub(super) fn abandon(&mut self, to: Uuid, why: &str, cx: &mut Cx<'_>) {
         let why: Arc<str> = why.into();
         match self.serving.open.remove(&to) {
-            Some(Step::Giving(out)) => {
+            Some(Step::Streaming(out)) => {
                 cx.trace(|| Trace::State { what: "abandoned", with: to });
                 cx.notify_app(AppEvent::StateAbandoned { request: out.request, why });
                 if let Some(token) = out.token() {
@@ -274,20 +290,22 @@ impl StateTransfer {
         }
     }
 
-    /// Readers of which nothing is heard are given up: they ask again if they are alive.
+    /// Aborts streams whose requester has been silent for too long. A live requester retries.
     pub(super) fn watch_streams(&mut self, cx: &mut Cx<'_>) {
-        let patience = self.longest(cx);
-        if self.settings.dialect != Dialect::Streamed || patience.is_zero() {
+        let idle_timeout = self.max_close_time(cx);
+        if self.settings.dialect != Dialect::Streamed || idle_timeout.is_zero() {
             return;
         }
-        let giving = self.serving.open.iter().filter_map(|(to, s)| match s {
-            Step::Giving(out) if out.awaits_reader() => Some((*to, out.heard + patience)),
-            Step::Giving(_) | Step::Waiting { .. } | Step::Asked { .. } => None,
+        let streaming = self.serving.open.iter().filter_map(|(to, s)| match s {
+            Step::Streaming(out) if out.awaits_requester() => {
+                Some((*to, out.last_activity + idle_timeout))
+            }
+            Step::Streaming(_) | Step::Waiting { .. } | Step::Asked { .. } => None,
         });
-        let (late, waiting): (Vec<_>, Vec<_>) = giving.partition(|(_, at)| *at <= cx.now);
+        let (late, waiting): (Vec<_>, Vec<_>) = streaming.partition(|(_, at)| *at <= cx.now);
         for (to, _) in late {
-            self.refuse(to, "it has heard nothing of the reader for too long", cx);
-            self.abandon(to, "nothing is heard of the reader", cx);
+            self.refuse(to, "timed out waiting for the requester", cx);
+            self.abandon(to, "timed out waiting for the requester", cx);
         }
         match waiting.into_iter().map(|(_, at)| at).min() {
             Some(at) => cx.arm(super::STREAMS, at),
@@ -296,7 +314,8 @@ impl StateTransfer {
     }
 }
 
-/// Between rgroups members a state transfer is control traffic: `STATE.window` bounds it.
+/// Marks `m` as control traffic if `to` is an rgroups member. `STATE.window` bounds such a
+/// transfer.
 pub(super) fn exempt(m: &mut wire::Message, to: Uuid) {
     if capabilities::is_rgroups(to) {
         m.mark_control();

@@ -1,12 +1,14 @@
-//! How a state in parts is received: every part goes to the application, which says how far it has
-//! taken them; the provider sends no more than there is room for, so a state of any size needs the
-//! memory of one window.
+//! The requester's side of a streamed state transfer.
+//!
+//! Each chunk is passed to the application, which reports how many bytes it has consumed. The
+//! provider sends at most one window beyond that, so the window bounds the memory for a state of
+//! any size.
 
 use super::cut::Cut;
 use super::dialect::Dialect;
 use super::fetch::{Fetch, Step};
 use super::incoming::Incoming;
-use super::room::{RoomPayload, Wish};
+use super::window::{WindowAction, WindowUpdate};
 use super::{FETCH, StateTransfer};
 use crate::stack::app::{StateEnd, StateOutcome, TakeState, Taken};
 use crate::types::capabilities;
@@ -15,18 +17,18 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 /// JGroups' default of BARRIER.max_close_time, for stacks without BARRIER.
-const LONGEST: Duration = Duration::from_secs(60);
+const DEFAULT_MAX_CLOSE_TIME: Duration = Duration::from_secs(60);
 
 impl StateTransfer {
-    /// BARRIER.max_close_time; zero: for ever.
-    pub(super) fn longest(&self, cx: &Cx<'_>) -> Duration {
+    /// Returns BARRIER.max_close_time. Zero means no limit.
+    pub(super) fn max_close_time(&self, cx: &Cx<'_>) -> Duration {
         match cx.ask_below(|reply| Query::Barrier(reply)) {
-            Some((_, longest)) => longest,
-            _ => LONGEST,
+            Some((_, max_close_time)) => max_close_time,
+            _ => DEFAULT_MAX_CLOSE_TIME,
         }
     }
 
-    /// STATE_RSP: from now on parts come, or can be fetched from `socket`.
+    /// Handles the STATE_RSP of a streamed state. Chunks follow, or can be read from `socket`.
     pub(super) fn state_begins(
         &mut self,
         src: Uuid,
@@ -35,49 +37,49 @@ impl StateTransfer {
         cx: &mut Cx<'_>,
     ) {
         if self.settings.dialect == Dialect::Socket && socket.is_none() {
-            return self.no_state_from(src, "it does not say where to connect".into(), cx);
+            return self.provider_failed(src, "the response has no socket address".into(), cx);
         }
-        let Fetch::Asking(a) = &mut self.fetch else { return };
-        let (op, attempt) = (a.call.op, self.attempts);
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
+        let (op, attempt) = (a.operation.op, self.attempts);
         a.step = Step::Receiving(Incoming::new(src, attempt, cut, cx.now));
         cx.trace(|| Trace::State { what: "begins", with: src });
         cx.notify_app(AppEvent::StateBegins { op, attempt, provider: src, socket });
-        self.tell_room(cx);
-        self.look_again(cx);
+        self.update_window(cx);
+        self.arm_fetch_timer(cx);
     }
 
-    /// STATE_PART.
-    pub(super) fn part(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
+    /// Handles STATE_PART.
+    pub(super) fn on_chunk(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         let owed = Consumed::one(src, m.receipt);
-        let Fetch::Asking(a) = &mut self.fetch else {
+        let Fetch::Fetching(a) = &mut self.fetch else {
             cx.mark_consumed(owed);
-            return self.not_wanted(src, cx);
+            return self.drop_unsolicited(src, cx);
         };
         match &mut a.step {
             Step::Receiving(i) if i.provider == src && !i.sent_all => {
                 let bytes = m.body.as_bytes().cloned().unwrap_or_default();
                 i.part(bytes.len() as u64, owed, cx.now);
                 self.counters.bytes_received += bytes.len() as u64;
-                cx.notify_app(AppEvent::StatePart { op: a.call.op, bytes });
+                cx.notify_app(AppEvent::StatePart { op: a.operation.op, bytes });
             }
-            // The rest of an earlier answer, before the one that is awaited.
+            // The remainder of an earlier response, which precedes the awaited one.
             Step::Asked { provider, .. } if *provider == src => cx.mark_consumed(owed),
             Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => {
                 cx.mark_consumed(owed);
-                self.not_wanted(src, cx);
+                self.drop_unsolicited(src, cx);
             }
         }
     }
 
-    /// STATE_EOF.
-    pub(super) fn all_sent(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else {
+    /// Handles STATE_EOF.
+    pub(super) fn on_eof(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(a) = &mut self.fetch else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        let op = a.call.op;
+        let op = a.operation.op;
         match &mut a.step {
             Step::Receiving(i) if i.provider == src => {
-                (i.sent_all, i.moved) = (true, cx.now);
+                (i.sent_all, i.last_progress) = (true, cx.now);
                 cx.notify_app(AppEvent::StateEnds { op });
                 self.complete(cx);
             }
@@ -87,11 +89,11 @@ impl StateTransfer {
         }
     }
 
-    /// The application has taken something.
+    /// Handles the application's report of its progress in reading the state.
     pub(super) fn take(&mut self, t: &TakeState, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         let Step::Receiving(i) = &mut a.step else { return };
-        if t.op != a.call.op || t.attempt != i.attempt {
+        if t.op != a.operation.op || t.attempt != i.attempt {
             return;
         }
         match &t.taken {
@@ -100,10 +102,10 @@ impl StateTransfer {
                 for owed in i.took(*upto, by_socket, cx.now) {
                     cx.mark_consumed(owed);
                 }
-                self.tell_room(cx);
+                self.update_window(cx);
             }
             Taken::All => {
-                (i.taken_all, i.moved) = (true, cx.now);
+                (i.taken_all, i.last_progress) = (true, cx.now);
                 for owed in i.took(u64::MAX, false, cx.now) {
                     cx.mark_consumed(owed);
                 }
@@ -113,9 +115,9 @@ impl StateTransfer {
         }
     }
 
-    /// The call ends when everything was sent and taken.
+    /// Completes the operation if the whole state was sent and consumed.
     fn complete(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         let Step::Receiving(i) = &mut a.step else { return };
         if i.complete() {
             let (provider, cut) = (i.provider, core::mem::take(&mut i.cut));
@@ -123,27 +125,29 @@ impl StateTransfer {
         }
     }
 
-    fn tell_room(&mut self, cx: &mut Cx<'_>) {
+    fn update_window(&mut self, cx: &mut Cx<'_>) {
         let window = self.settings.window;
         let streamed = self.settings.dialect == Dialect::Streamed;
-        let Fetch::Asking(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(a) = &mut self.fetch else { return };
         if let (true, Step::Receiving(i)) = (streamed, &mut a.step)
-            && let Some(m) = i.room(window, cx.now)
+            && let Some(m) = i.window_update(window, cx.now)
         {
             cx.send_down(m);
         }
     }
 
-    /// Something came of a member that is not asked (any more): it is told so.
-    pub(super) fn not_wanted(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    /// Drops a message from a member that is not the current provider. With STATE, also tells an
+    /// rgroups member to stop sending.
+    pub(super) fn drop_unsolicited(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         cx.drop_from_peer(DropReason::Stale, Some(src));
         if self.settings.dialect == Dialect::Streamed && capabilities::is_rgroups(src) {
-            let stop = RoomPayload { attempt: self.attempts, wish: Wish::Stop };
+            let stop = WindowUpdate { attempt: self.attempts, action: WindowAction::Stop };
             cx.send_down(stop.message(src));
         }
     }
 
-    /// An attempt ends without a state: what it owes, and a word to whoever gives.
+    /// Ends an attempt without a state: returns the credit of its chunks and stops the provider, if
+    /// possible.
     pub(super) fn give_up(&mut self, step: Step, cx: &mut Cx<'_>) {
         let Step::Receiving(i) = step else { return };
         let (provider, attempt) = (i.provider, i.attempt);
@@ -153,54 +157,54 @@ impl StateTransfer {
         i.give_up().for_each(|owed| cx.mark_consumed(owed));
         let streamed = self.settings.dialect == Dialect::Streamed;
         if streamed && capabilities::is_rgroups(provider) && cx.is_member(provider) {
-            let stop = RoomPayload { attempt, wish: Wish::Stop };
+            let stop = WindowUpdate { attempt, action: WindowAction::Stop };
             cx.send_down(stop.message(provider));
         }
     }
 
-    /// Whether the member that is asked, or the application, has said nothing for too long.
-    pub(super) fn look_at_provider(&mut self, cx: &mut Cx<'_>) {
-        let longest = self.longest(cx);
-        let Fetch::Asking(a) = &self.fetch else { return };
+    /// Checks whether the provider or the application has been idle for too long.
+    pub(super) fn check_progress(&mut self, cx: &mut Cx<'_>) {
+        let max_close_time = self.max_close_time(cx);
+        let Fetch::Fetching(a) = &self.fetch else { return };
         let (provider, since, awaited) = match &a.step {
             Step::Asked { provider, since } => (*provider, *since, true),
-            Step::Receiving(i) => (i.provider, i.moved, i.awaits_provider()),
+            Step::Receiving(i) => (i.provider, i.last_progress, i.awaits_provider()),
             Step::Pausing { .. } => return,
         };
         let silent = cx.now.since(since);
-        let parts = self.settings.dialect != Dialect::Whole;
-        let patience = self.settings.takeover_after;
-        let too_long = !patience.is_zero() && silent >= patience;
-        if parts && awaited && too_long && a.has_other(provider, cx) {
+        let streaming = self.settings.dialect != Dialect::Whole;
+        let takeover_after = self.settings.takeover_after;
+        let too_long = !takeover_after.is_zero() && silent >= takeover_after;
+        if streaming && awaited && too_long && a.has_other(provider, cx) {
             return self.ask_another(StateOutcome::Unanswered, cx);
         }
-        if parts && !longest.is_zero() && silent >= longest {
+        if streaming && !max_close_time.is_zero() && silent >= max_close_time {
             let end = match awaited {
-                true => StateEnd::TimedOut { after: longest },
-                false => StateEnd::NotTaken { after: longest },
+                true => StateEnd::TimedOut { after: max_close_time },
+                false => StateEnd::NotTaken { after: max_close_time },
             };
-            return self.time_is_over(end, cx);
+            return self.time_out(end, cx);
         }
-        self.tell_room(cx);
-        self.look_again(cx);
+        self.update_window(cx);
+        self.arm_fetch_timer(cx);
     }
 
-    /// Arms the timer for whatever can be late next.
-    pub(super) fn look_again(&mut self, cx: &mut Cx<'_>) {
-        let longest = self.longest(cx);
-        let Fetch::Asking(a) = &self.fetch else { return };
-        let parts = self.settings.dialect != Dialect::Whole;
+    /// Arms the timer for the requester's next deadline.
+    pub(super) fn arm_fetch_timer(&mut self, cx: &mut Cx<'_>) {
+        let max_close_time = self.max_close_time(cx);
+        let Fetch::Fetching(a) = &self.fetch else { return };
+        let streaming = self.settings.dialect != Dialect::Whole;
         let since = match &a.step {
             Step::Pausing { until, .. } => return cx.arm(FETCH, (*until).min(a.until)),
             Step::Asked { since, .. } => *since,
-            Step::Receiving(i) => i.moved,
+            Step::Receiving(i) => i.last_progress,
         };
         let repeat = match &a.step {
             Step::Receiving(i) if self.settings.dialect == Dialect::Streamed => i.repeat_at(),
             Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => None,
         };
-        let limits = [self.settings.takeover_after, longest].into_iter();
-        let limits = limits.filter(|l| parts && !l.is_zero()).map(|l| since + l);
+        let limits = [self.settings.takeover_after, max_close_time].into_iter();
+        let limits = limits.filter(|l| streaming && !l.is_zero()).map(|l| since + l);
         let next = limits.filter(|at| *at > cx.now).chain(repeat).min();
         cx.arm(FETCH, next.map_or(a.until, |at| at.min(a.until)));
     }

@@ -1,13 +1,14 @@
-//! The member that is asked for its state.
+//! The provider's side of a state transfer.
 //!
-//! A request waits until the history can be cut ([`super::cut`]). A member that is itself given a state
-//! has nothing to give before that is over, as its application lacks what is held back for it. Both waits
-//! end by time. Then the history is cut and the application asked. Several members are served side by
-//! side, each with a cut of its own; of one member there is one request. A state in parts leaves as
-//! [`super::outgoing`] says.
+//! A request waits until the history can be cut ([`super::cut`]). It also waits while this member
+//! is fetching a state itself, because its application lacks the held messages. Both waits have a
+//! timeout. The provider then cuts its history and requests the state from the application.
+//!
+//! Several requesters are served concurrently, each with its own cut and at most one request.
+//! [`super::outgoing`] sends streamed states.
 
 use super::cut::{Cut, History, Obstacle, PartialMessages};
-use super::dialect::{Dialect, Said};
+use super::dialect::{Dialect, ParsedHeader};
 use super::fetch::Fetch;
 use super::outgoing::{Outgoing, PART, exempt};
 use super::{FLUSH, StateTransfer};
@@ -30,53 +31,55 @@ use core::time::Duration;
 
 /// JGroups' default of BARRIER.flush_timeout, for stacks without BARRIER.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// For so long no stability is reported while the application makes a state for a JGroups member.
-const UNSTABLE: Duration = Duration::from_secs(10);
-/// The same, from the moment when the state has left: until it has arrived.
-const UNSTABLE_AFTER: Duration = Duration::from_secs(1);
+/// How long STABLE is suspended while the application produces a state for a JGroups requester.
+const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
+/// How long STABLE remains suspended after the state was sent, to cover its transit.
+const STABLE_SUSPENSION_AFTER_SEND: Duration = Duration::from_secs(1);
 
 /// A state in one message is control traffic up to this size, the default of `STATE.window`. Data
 /// queued ahead of it may not be consumed until the requester has the state (decision 064).
 const MAX_EXEMPT: usize = 2_000_000;
 
-/// While a cut waits for a fragmented message, the requester is told after this delay, and then at
-/// this interval.
+/// While a cut waits for a fragmented message, the requester is notified after this delay, and then
+/// every [`NOTICE_INTERVAL`].
 const FIRST_NOTICE: Duration = Duration::from_millis(100);
 const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks the requester to return the credit of the multicasts that it holds (docs/reference/wire-extensions.md).
+/// Builds a notice that asks the requester to return the credit of the multicasts that it holds
+/// (docs/reference/wire-extensions.md).
 fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
     let mut m = dialect.message(to, StreamingKind::Failure, None, None, Body::Empty);
     m.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE;
     m
 }
 
-/// Who is being served.
+/// The requests that this member is serving.
 #[derive(Debug, Default)]
 pub(super) struct Serving {
     pub(super) open: BTreeMap<Uuid, Step>,
-    /// The last attempt that each reader has spoken of.
+    /// The latest attempt seen from each requester.
     pub(super) attempts: BTreeMap<Uuid, u64>,
-    /// States that flow control has not admitted yet: for whom, and who waits for it.
+    /// States that flow control has not admitted yet, with the requester and the application's
+    /// token.
     sending: BTreeMap<u64, (Uuid, Option<SendToken>)>,
     last_request: u64,
 }
 
 #[derive(Debug)]
 pub(super) enum Step {
-    /// The cut has to wait, at most until then.
+    /// The request waits for a cut, at most until `until`.
     Waiting {
-        /// What the asking member had.
+        /// The requester's digest at the time of its request.
         wanted: Digest,
         partial: PartialMessages,
         until: Time,
         /// The earliest time to ask the requester for credit again.
         notify_at: Time,
     },
-    /// The application was asked.
+    /// The state was requested from the application.
     Asked { request: u64, cut: Cut },
-    /// Its state is on the way in parts.
-    Giving(Outgoing),
+    /// The state is being streamed.
+    Streaming(Outgoing),
 }
 
 impl Serving {
@@ -84,18 +87,18 @@ impl Serving {
         self.open.len()
     }
 
-    /// How many states the application is making.
-    fn in_the_making(&self) -> usize {
+    /// Returns the number of requests that occupy a slot of `max_pool`.
+    fn in_progress(&self) -> usize {
         self.open.values().filter(|s| !matches!(s, Step::Waiting { .. })).count()
     }
 
-    /// Who is served and has left.
+    /// Returns the requesters that are not in `view`, and forgets their attempts.
     pub(super) fn gone(&mut self, view: &View) -> Vec<Uuid> {
         self.attempts.retain(|m, _| view.contains(*m));
         self.open.keys().copied().filter(|m| !view.contains(*m)).collect()
     }
 
-    /// The answers that flow control has not admitted are answered no more.
+    /// Discards the responses that flow control has not admitted, and returns their tokens.
     pub(super) fn close(&mut self) -> Vec<SendToken> {
         let sending = core::mem::take(&mut self.sending);
         self.attempts.clear();
@@ -104,16 +107,16 @@ impl Serving {
 }
 
 impl StateTransfer {
-    /// STATE_REQ.
-    pub(super) fn requested(&mut self, src: Uuid, h: &Said, m: &Message, cx: &mut Cx<'_>) {
+    /// Handles STATE_REQ.
+    pub(super) fn on_request(&mut self, src: Uuid, h: &ParsedHeader, m: &Message, cx: &mut Cx<'_>) {
         if !cx.is_member(src) || src == cx.local() {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
         self.counters.requests_received += 1;
         match self.serving.open.get(&src) {
-            // It has begun anew: it had given up before there was an answer, or the end of one.
-            Some(Step::Asked { .. } | Step::Giving(_)) => {
-                self.abandon(src, "it is asked for anew", cx);
+            // The requester gave up on its previous request before the response was complete.
+            Some(Step::Asked { .. } | Step::Streaming(_)) => {
+                self.abandon(src, "superseded by a new request", cx);
             }
             Some(Step::Waiting { .. }) | None => {}
         }
@@ -133,18 +136,18 @@ impl StateTransfer {
         }
     }
 
-    /// At the end of a turn: cuts for those whose wait is over.
+    /// Cuts the history for each waiting request that is ready. Runs at the end of a turn.
     pub(super) fn cut_where_possible(&mut self, cx: &mut Cx<'_>) {
         if !self.serving.open.values().any(|s| matches!(s, Step::Waiting { .. })) {
             return;
         }
-        if matches!(self.fetch, Fetch::Asking(_)) {
+        if matches!(self.fetch, Fetch::Fetching(_)) {
             return self.wait_for_own_state(cx);
         }
         let history = History::now(cx);
         let mut refused = Vec::new();
         let mut next: Option<Time> = None;
-        let mut places = self.settings.max_pool.saturating_sub(self.serving.in_the_making());
+        let mut free_slots = self.settings.max_pool.saturating_sub(self.serving.in_progress());
         for (requester, step) in &mut self.serving.open {
             let Step::Waiting { wanted, partial, until, notify_at } = step else { continue };
             match history.obstacle(*requester, wanted, partial, &self.contained, cx) {
@@ -162,34 +165,36 @@ impl StateTransfer {
                 }
                 Some(Obstacle::Torn(of)) => {
                     let why = format!(
-                        "a large message of {of} that belongs into its state is not complete"
+                        "a fragmented message from {of} that the state needs is incomplete"
                     );
                     refused.push((*requester, why));
                     continue;
                 }
                 Some(Obstacle::Ahead) => {
-                    let why = "a message out of band has overtaken others that it still waits for";
+                    let why =
+                        "an OOB message was delivered ahead of messages that are still missing";
                     refused.push((*requester, why.into()));
                     continue;
                 }
                 Some(Obstacle::HeldForView) => {
-                    refused.push((*requester, "it holds multicasts for a pending view".into()));
+                    refused.push((*requester, "multicasts are held for a pending view".into()));
                     continue;
                 }
-                Some(Obstacle::Passing) | None => {}
+                Some(Obstacle::Transient) | None => {}
             }
-            if places == 0 {
-                // It has its turn when another one is done.
+            if free_slots == 0 {
+                // The request stays queued until another transfer ends.
                 continue;
             }
-            places -= 1;
+            free_slots -= 1;
             self.serving.last_request += 1;
             let request = self.serving.last_request;
             if !capabilities::is_rgroups(*requester) {
-                // It will replace its windows by the digest, and must still find what follows.
+                // A JGroups requester overwrites its windows with the digest, so later messages
+                // must remain available for retransmission.
                 cx.raise(
                     Dir::Down,
-                    StabilityEvent::SuspendStable(Suspension::State(*requester), UNSTABLE),
+                    StabilityEvent::SuspendStable(Suspension::State(*requester), STABLE_SUSPENSION),
                 );
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
@@ -209,31 +214,32 @@ impl StateTransfer {
         }
     }
 
-    /// This member waits for a state itself: who has waited for it long enough asks another one.
+    /// Refuses the requests that time out while this member is fetching a state itself. Their
+    /// requesters then try another member.
     fn wait_for_own_state(&mut self, cx: &mut Cx<'_>) {
         let waiting = self.serving.open.iter().filter_map(|(m, s)| match s {
             Step::Waiting { until, .. } => Some((*m, *until)),
-            Step::Asked { .. } | Step::Giving(_) => None,
+            Step::Asked { .. } | Step::Streaming(_) => None,
         });
         let (late, others): (Vec<_>, Vec<_>) = waiting.partition(|(_, until)| *until <= cx.now);
         for (m, _) in late {
             self.serving.open.remove(&m);
-            self.refuse(m, "it waits for a state itself", cx);
+            self.refuse(m, "the provider is fetching a state itself", cx);
         }
         if let Some(at) = others.into_iter().map(|(_, until)| until).min() {
             cx.arm(FLUSH, at);
         }
     }
 
-    /// The application has an answer, or a part of one.
+    /// Handles the application's response to a request, or one step of a streamed response.
     pub(super) fn answer_request(&mut self, a: &AnswerState, cx: &mut Cx<'_>) {
         let token = a.op.map(|op| cx.app_token(op));
         let dialect = self.settings.dialect;
         let begun = match self.serving.open.get(&a.to) {
             Some(Step::Asked { request, .. }) if *request == a.request => false,
-            Some(Step::Giving(out)) if out.request == a.request => true,
-            Some(Step::Asked { .. } | Step::Giving(_) | Step::Waiting { .. }) | None => {
-                return self.too_late(a, token, cx);
+            Some(Step::Streaming(out)) if out.request == a.request => true,
+            Some(Step::Asked { .. } | Step::Streaming(_) | Step::Waiting { .. }) | None => {
+                return self.reject_stale_response(a, token, cx);
             }
         };
         match (&a.answer, dialect, begun) {
@@ -245,21 +251,21 @@ impl StateTransfer {
                 }
             }
             (StateAnswer::Whole(state), Dialect::Whole, false) => {
-                self.give_whole(a, state.as_ref(), token, cx);
+                self.send_whole(a, state.as_ref(), token, cx);
             }
             (StateAnswer::Whole(state), Dialect::Streamed, false) => {
                 self.begin_stream(a.to, None, true, cx);
-                self.give_part(a.to, &state.clone().unwrap_or_default(), cx);
-                self.give_end(a.to, token, cx);
+                self.queue_chunk(a.to, &state.clone().unwrap_or_default(), cx);
+                self.queue_end(a.to, token, cx);
             }
             (StateAnswer::Begins { socket }, Dialect::Streamed | Dialect::Socket, false) => {
                 self.begin_stream(a.to, *socket, false, cx);
             }
             (StateAnswer::Part(bytes), Dialect::Streamed, true) => {
-                self.give_part(a.to, bytes, cx);
+                self.queue_chunk(a.to, bytes, cx);
             }
-            (StateAnswer::Ends, _, true) => self.give_end(a.to, token, cx),
-            // The driver mixes up its protocols or the order of its calls.
+            (StateAnswer::Ends, _, true) => self.queue_end(a.to, token, cx),
+            // The driver used the wrong protocol, or submitted the steps out of order.
             (
                 StateAnswer::Whole(_)
                 | StateAnswer::Begins { .. }
@@ -267,8 +273,8 @@ impl StateTransfer {
                 | StateAnswer::Ends,
                 ..,
             ) => {
-                self.refuse(a.to, "its application answers in a wrong way", cx);
-                self.abandon(a.to, "that is no answer for this protocol", cx);
+                self.refuse(a.to, "the provider's application responded incorrectly", cx);
+                self.abandon(a.to, "invalid response for this state transfer protocol", cx);
                 if let Some(token) = token {
                     cx.resolve(token, Err(SendRefusal::Withdrawn));
                 }
@@ -276,15 +282,20 @@ impl StateTransfer {
         }
     }
 
-    fn too_late(&mut self, a: &AnswerState, token: Option<SendToken>, cx: &mut Cx<'_>) {
-        let (request, why) = (a.request, "the other member has left or was answered".into());
+    fn reject_stale_response(
+        &mut self,
+        a: &AnswerState,
+        token: Option<SendToken>,
+        cx: &mut Cx<'_>,
+    ) {
+        let (request, why) = (a.request, "the request is no longer pending".into());
         cx.notify_app(AppEvent::StateAbandoned { request, why });
         if let Some(token) = token {
             cx.resolve(token, Err(SendRefusal::NotMember(a.to)));
         }
     }
 
-    fn give_whole(
+    fn send_whole(
         &mut self,
         a: &AnswerState,
         state: Option<&Bytes>,
@@ -309,7 +320,7 @@ impl StateTransfer {
         cx.send_down(m);
     }
 
-    /// Flow control has admitted a state, or it could not be sent.
+    /// Handles the result of sending a state or chunk: admitted by flow control, or refused.
     pub(super) fn answer_sent(
         &mut self,
         request: u64,
@@ -317,7 +328,7 @@ impl StateTransfer {
         cx: &mut Cx<'_>,
     ) {
         if request & PART != 0 {
-            return self.part_left(request, &how, cx);
+            return self.on_chunk_sent(request, &how, cx);
         }
         let Some((to, token)) = self.serving.sending.remove(&request) else { return };
         match how {
@@ -327,7 +338,10 @@ impl StateTransfer {
                 if !capabilities::is_rgroups(to) {
                     cx.raise(
                         Dir::Down,
-                        StabilityEvent::SuspendStable(Suspension::State(to), UNSTABLE_AFTER),
+                        StabilityEvent::SuspendStable(
+                            Suspension::State(to),
+                            STABLE_SUSPENSION_AFTER_SEND,
+                        ),
                     );
                 }
                 if let Some(token) = token {
@@ -341,9 +355,9 @@ impl StateTransfer {
     fn not_sent(&mut self, to: Uuid, token: Option<SendToken>, why: SendRefusal, cx: &mut Cx<'_>) {
         match &why {
             SendRefusal::TooLarge { size, limit } => {
-                self.refuse(to, &format!("its state has {size} bytes, the limit is {limit}"), cx);
+                self.refuse(to, &format!("the state has {size} bytes; the limit is {limit}"), cx);
             }
-            // Nobody is there to be told.
+            // The requester cannot be notified.
             SendRefusal::NotMember(_) | SendRefusal::Closed => {}
             SendRefusal::WouldBlock { .. }
             | SendRefusal::NotSent { .. }
@@ -353,7 +367,7 @@ impl StateTransfer {
             | SendRefusal::Dropped
             | SendRefusal::NotPrimary
             | SendRefusal::TooManyCalls { .. } => {
-                self.refuse(to, "its application gave the answer up", cx)
+                self.refuse(to, "the provider's application abandoned the response", cx)
             }
         }
         if let Some(token) = token {
@@ -361,7 +375,7 @@ impl StateTransfer {
         }
     }
 
-    /// STATE_EX, as JGroups reads it.
+    /// Refuses a request with a STATE_EX that JGroups can decode.
     pub(super) fn refuse(&mut self, to: Uuid, why: &str, cx: &mut Cx<'_>) {
         self.counters.refused += 1;
         cx.trace(|| Trace::State { what: "refused", with: to });

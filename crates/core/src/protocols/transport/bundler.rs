@@ -1,6 +1,8 @@
-//! Gathers messages into frames: one open frame per destination, closed when the next message would
-//! make it larger than `max_size`, or at the end of the turn. Idle, a message leaves alone and at
-//! once; under load turns grow, and frames with them. There is no timer.
+//! Bundles messages into frames.
+//!
+//! Each destination has one open frame, which is closed when the next message would make it exceed
+//! `max_size`, or at the end of the turn. There is no timer: an idle member sends each message
+//! immediately, and under load, longer turns produce larger frames.
 
 use crate::types::message_run::Order;
 use crate::wire::header::{Rtt, TpHeader};
@@ -11,21 +13,21 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// Messages in one frame, whatever room `max_size` leaves: well below what receivers read.
+/// Maximum number of messages per frame, regardless of `max_size`. Well below the decoder's limit.
 const MAX_LISTED: usize = crate::wire::MAX_MESSAGES / 4;
 
-/// Where messages of one frame go.
+/// The destination of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
-    /// To everybody.
+    /// All members.
     Group,
-    /// To a member, at its address.
+    /// A member and its physical address.
     Member(Uuid, SocketAddr),
-    /// To whoever is at this address.
+    /// A physical address without a known member.
     Physical(SocketAddr),
 }
 
-/// A frame that is complete.
+/// A frame that is ready to be sent.
 #[derive(Debug)]
 pub(super) struct Closed {
     pub(super) target: Target,
@@ -35,7 +37,7 @@ pub(super) struct Closed {
     pub(super) size: usize,
 }
 
-/// What a frame is made of. A row is two messages or more in a closed frame.
+/// The messages of a frame. In a closed frame, a run has at least two messages.
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),
@@ -50,7 +52,7 @@ impl Content {
         }
     }
 
-    /// The messages. Those of a row are complete, too.
+    /// Converts into individual messages. Those of a run get all their headers.
     fn messages(self) -> Vec<Message> {
         let (start, payloads) = match self {
             Content::Messages(messages) => return messages,
@@ -77,7 +79,8 @@ struct Open {
     dest: Option<Address>,
     content: Content,
     size: usize,
-    /// It holds regular messages with content, which may wait for urgent ones.
+    /// Whether the frame has regular messages with a payload, and so may be sent after control
+    /// traffic.
     bulk: bool,
 }
 
@@ -86,8 +89,8 @@ impl Bundler {
         Self { max_size, open: BTreeMap::new() }
     }
 
-    /// Puts a message in the open frame of its target; returns the frame that had to be closed
-    /// for it. A message larger than `max_size` gets a frame of its own.
+    /// Adds a message to the open frame of `target`. Returns the previous frame if it had to be
+    /// closed. A message larger than `max_size` gets its own frame.
     pub(super) fn add(
         &mut self,
         target: Target,
@@ -109,7 +112,7 @@ impl Bundler {
         }
         let size = writer.list_start_len() + len;
         let dest = message.dest.clone();
-        // After a full frame probably comes another one.
+        // The next frame is likely to hold as many messages as the full one.
         let expected = self.open.get(&target).map_or(1, |full| full.content.len());
         let mut messages = Vec::with_capacity(expected);
         messages.push(message);
@@ -117,17 +120,17 @@ impl Bundler {
         self.open.insert(target, fresh).map(|full| full.close(target))
     }
 
-    /// Puts a row with numbers in frames to the group, as [`Bundler::add`] would put its messages.
-    /// Returns the frames that had to be closed.
-    pub(super) fn add_row(&mut self, row: MessageRun, cluster: &Bytes) -> Vec<Closed> {
-        let (Some((prot, first)), src) = (row.numbers, row.src) else { return Vec::new() };
-        let wrapped = row.order == Order::Wrapped;
+    /// Adds a message run that has seqnos to the group's frames, with the same frame boundaries as
+    /// [`Bundler::add`]. Returns the frames that had to be closed.
+    pub(super) fn add_run(&mut self, run: MessageRun, cluster: &Bytes) -> Vec<Closed> {
+        let (Some((prot, first)), src) = (run.numbers, run.src) else { return Vec::new() };
+        let wrapped = run.order == Order::Wrapped;
         let at = |number| RunStart { src, cluster: cluster.clone(), prot, first: number, wrapped };
         let mut closed = Vec::new();
         let mut open = self.open.remove(&Target::Group);
         let start = at(first);
         let mut number = first;
-        for payload in row.payloads {
+        for payload in run.payloads {
             let len = start.listed_len(number, &payload);
             let full = |o: &mut Open| o.size + len > self.max_size || o.content.len() >= MAX_LISTED;
             if let Some(full) = open.take_if(full) {
@@ -151,8 +154,8 @@ impl Bundler {
         self.open.remove(&target).map(|o| o.close(target))
     }
 
-    /// Closes all frames: first those that hold nothing but control traffic, so that heartbeats
-    /// and acknowledgements do not wait behind bulk data.
+    /// Closes all frames. Frames with only control traffic come first, so that heartbeats and
+    /// acknowledgements do not wait behind bulk data.
     pub(super) fn close_all(&mut self) -> Vec<Closed> {
         let mut all: Vec<(Target, Open)> = core::mem::take(&mut self.open).into_iter().collect();
         all.sort_by_key(|(_, open)| open.bulk);
@@ -162,10 +165,10 @@ impl Bundler {
 
 impl Open {
     fn push(&mut self, message: Message) {
-        self.take_apart().push(message);
+        self.split_run().push(message);
     }
 
-    /// A message of a row that begins with `start`.
+    /// Appends the message with seqno `number` from the run that begins with `start`.
     fn push_numbered(&mut self, start: &RunStart, number: i64, payload: Bytes) {
         match &mut self.content {
             Content::Run(begun, payloads)
@@ -177,20 +180,20 @@ impl Open {
             _ => {
                 let start = RunStart { first: number, ..start.clone() };
                 let one = Content::Run(start, Vec::from([payload])).messages();
-                self.take_apart().extend(one);
+                self.split_run().extend(one);
             }
         }
     }
 
-    /// The messages of what is no row, or no longer.
-    fn take_apart(&mut self) -> &mut Vec<Message> {
+    /// Returns the frame's messages, after splitting a run into individual messages.
+    fn split_run(&mut self) -> &mut Vec<Message> {
         if let Content::Run(..) = self.content {
-            let row = core::mem::replace(&mut self.content, Content::Messages(Vec::new()));
-            self.content = Content::Messages(row.messages());
+            let run = core::mem::replace(&mut self.content, Content::Messages(Vec::new()));
+            self.content = Content::Messages(run.messages());
         }
         match &mut self.content {
             Content::Messages(messages) => messages,
-            Content::Run(..) => unreachable!("it was taken apart"),
+            Content::Run(..) => unreachable!("the run was just split"),
         }
     }
 
@@ -217,7 +220,7 @@ mod tests {
     }
 
     fn encoded(closed: &Closed) -> usize {
-        let Content::Messages(messages) = &closed.content else { panic!("no row was added") };
+        let Content::Messages(messages) = &closed.content else { panic!("no run was added") };
         let messages = messages.iter().map(|m| m.wire.clone()).collect();
         let body = FrameBody::List {
             dest: closed.dest.clone(),
@@ -231,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_filled_up_to_the_exact_size_and_not_a_byte_further() {
+    fn frame_is_filled_exactly_to_max_size() {
         let src = Address::from(id(1));
         let mut wide = Bundler::new(usize::MAX);
         let _ = wide.add(Target::Group, payload(100), &src, b"test");
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_control_traffic_leave_before_bulk() {
+    fn control_frames_are_sent_before_bulk_frames() {
         let src = Address::from(id(1));
         let at: SocketAddr = ([127, 0, 0, 1], 9).into();
         let mut b = Bundler::new(64_000);

@@ -1,5 +1,7 @@
-//! What can be configured of the transports, by JGroups' names. What concerns sockets is read by
-//! the edge and by drivers; the protocol itself uses the bundler's size and how multicasts travel.
+//! Transport configuration, with JGroups' attribute names.
+//!
+//! Socket settings are read by the edge and by drivers. The protocol itself uses the bundle size
+//! and the multicast mode.
 
 use crate::attributes;
 use crate::stack::net::TransportKind;
@@ -12,16 +14,16 @@ use core::time::Duration;
 /// The configuration of one of the transports.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransportConfig {
-    /// Datagrams.
+    /// UDP datagrams.
     Udp(UdpConfig),
-    /// Streams.
+    /// TCP connections.
     Tcp(TcpConfig),
     /// A hub inside one process.
     InProcess(InProcessConfig),
 }
 
 impl TransportConfig {
-    /// How members reach each other.
+    /// Returns the kind of transport.
     #[must_use]
     pub fn kind(&self) -> TransportKind {
         match self {
@@ -31,7 +33,7 @@ impl TransportConfig {
         }
     }
 
-    /// The transport's name.
+    /// Returns the transport's protocol name.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -41,7 +43,7 @@ impl TransportConfig {
         }
     }
 
-    /// Frames of several messages stay below this many bytes.
+    /// Returns the maximum size of a frame with several messages, in bytes.
     #[must_use]
     pub fn max_size(&self) -> usize {
         let size = match self {
@@ -52,7 +54,8 @@ impl TransportConfig {
         usize::try_from(size.0).unwrap_or(usize::MAX)
     }
 
-    /// Whether one packet reaches the whole group; otherwise every member gets a copy.
+    /// Returns whether one packet reaches the whole group. Otherwise a multicast is sent to each
+    /// member separately.
     #[must_use]
     pub fn multicasts(&self) -> bool {
         match self {
@@ -62,7 +65,7 @@ impl TransportConfig {
         }
     }
 
-    /// The largest packet that can leave at all, in bytes.
+    /// Returns the maximum packet size in bytes, if the transport has one.
     #[must_use]
     pub fn packet_limit(&self) -> Option<usize> {
         match self {
@@ -71,7 +74,8 @@ impl TransportConfig {
         }
     }
 
-    /// The largest frame that is sent, and taken by a member with the same settings, in bytes.
+    /// Returns the size of the largest frame that can be sent and that a member with the same
+    /// settings accepts, in bytes.
     #[must_use]
     pub fn frame_limit(&self) -> Option<u64> {
         match self {
@@ -104,40 +108,39 @@ impl From<InProcessConfig> for TransportConfig {
 }
 
 attributes! {
-    /// Datagrams with IP multicast (JGroups `UDP`).
+    /// Settings of the UDP transport, which uses IP multicast (JGroups `UDP`).
     pub struct UdpConfig for "UDP" {
-        /// The local address to send from and receive on, or a rule that finds it; it is told to
-        /// the others, so it cannot be a wildcard. Default: none, the driver chooses one.
+        /// The local address to bind to, or a rule that selects it. It is advertised to other
+        /// members, so it cannot be a wildcard. Default: chosen by the driver.
         bind_addr: Option<BindAddr> = None,
-        /// The unicast port. Default 0: any free one.
+        /// The unicast port. Default 0: any free port.
         bind_port: u16 = 0,
-        /// How many ports above `bind_port` are tried when it is taken (only with a port other than
-        /// 0). Default 10.
+        /// The number of ports above `bind_port` to try if it is in use. Ignored if `bind_port`
+        /// is 0. Default 10.
         port_range: u16 = 10,
-        /// An address to be told to the others instead of the bound one (behind address
-        /// translation). Default none.
+        /// The address to advertise instead of the bound one, for use behind NAT. Default none.
         external_addr: Option<IpAddr> = None,
-        /// The port to be told to the others. Default 0: the bound one.
+        /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
-        /// The group's multicast address. Default 239.8.8.8, as in JGroups' udp.xml, or
-        /// ff0e::8:8:8 where the member binds to an IPv6 address.
+        /// The group's multicast address. Default 239.8.8.8, as in JGroups' udp.xml, or ff0e::8:8:8
+        /// if the member binds to an IPv6 address.
         mcast_addr: Option<IpAddr> = None,
-        /// The group's port. Default 45588, as in JGroups' udp.xml.
+        /// The group's multicast port. Default 45588, as in JGroups' udp.xml.
         mcast_port: u16 = 45588,
-        /// How many routers a multicast may pass. Default 8.
+        /// The time to live of multicast packets, in hops. Default 8.
         ip_ttl: u32 = 8,
-        /// Multicasts go to the multicast address; if false, a copy goes to every member. Default
-        /// true.
+        /// Whether to use IP multicast. If false, a multicast is sent to each member separately.
+        /// Default true.
         ip_mcast: bool = true,
-        /// Requested receive buffer of the unicast socket, in bytes. The operating system may give
-        /// less. Default 5 MB.
+        /// Requested receive buffer of the unicast socket, in bytes. The OS may grant less. Default
+        /// 5 MB.
         ucast_recv_buf_size: ByteSize = ByteSize(5_000_000),
         /// Requested send buffer of the unicast socket, in bytes. Default 1 MB.
         ucast_send_buf_size: ByteSize = ByteSize(1_000_000),
         /// Requested receive buffer of the multicast socket, in bytes. Default 5 MB.
         mcast_recv_buf_size: ByteSize = ByteSize(5_000_000),
-        /// Several messages share a packet as long as it does not grow beyond this many bytes
-        /// (JGroups `bundler.max_size`). Default 64000. FRAG2's `frag_size` must be below it.
+        /// Maximum size of a packet that bundles several messages, in bytes (JGroups
+        /// `bundler.max_size`). It must exceed FRAG2's `frag_size`. Default 64000.
         max_size: ByteSize = ByteSize(64_000),
     }
 }
@@ -146,8 +149,8 @@ impl UdpConfig {
     /// The largest payload of a datagram over IPv4, in bytes.
     pub const MAX_DATAGRAM: usize = 65_507;
 
-    /// The group, for a member that binds to an address of this version; `None`: multicasts are
-    /// sent as copies.
+    /// Returns the multicast address for a member that binds to `bind`, whose IP version selects
+    /// the default. Returns `None` if IP multicast is disabled.
     #[must_use]
     pub fn group(&self, bind: IpAddr) -> Option<SocketAddr> {
         let default = match bind {
@@ -160,55 +163,56 @@ impl UdpConfig {
 }
 
 attributes! {
-    /// Streams, one connection per pair of members (JGroups `TCP`).
+    /// Settings of the TCP transport, which uses one connection per pair of members (JGroups
+    /// `TCP`).
     pub struct TcpConfig for "TCP" {
-        /// The local address to listen on, or a rule that finds it; it is told to the others, so it
-        /// cannot be a wildcard. Default: none, the driver chooses one.
+        /// The local address to listen on, or a rule that selects it. It is advertised to other
+        /// members, so it cannot be a wildcard. Default: chosen by the driver.
         bind_addr: Option<BindAddr> = None,
-        /// The port to listen on. Default 7800; 0 is any free one.
+        /// The port to listen on; 0 selects any free port. Default 7800.
         bind_port: u16 = 7800,
-        /// How many ports above `bind_port` are tried when it is taken. Default 10.
+        /// The number of ports above `bind_port` to try if it is in use. Default 10.
         port_range: u16 = 10,
-        /// An address to be told to the others instead of the bound one (behind address
-        /// translation). Default none.
+        /// The address to advertise instead of the bound one, for use behind NAT. Default none.
         external_addr: Option<IpAddr> = None,
-        /// The port to be told to the others. Default 0: the bound one.
+        /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
-        /// How long connecting may take. Milliseconds, default 300 ms, as in JGroups' tcp.xml.
+        /// The timeout for establishing a connection, in milliseconds. Default 300 ms, as in
+        /// JGroups' tcp.xml.
         sock_conn_timeout: Duration = Duration::from_millis(300),
-        /// How long a peer that connected may take to say who it is. Milliseconds, default 1 s.
+        /// The timeout for a connecting peer to send its address, in milliseconds. Default 1 s.
         peer_addr_read_timeout: Duration = Duration::from_secs(1),
-        /// Send at once instead of waiting for acknowledgements of earlier segments. Default true,
-        /// where JGroups has false: frames are filled by our bundler, so that Nagle's algorithm
-        /// has nothing to gather and only delays the last frame of a turn, by up to 40 ms
-        /// against a peer with delayed acknowledgements.
+        /// Whether to disable Nagle's algorithm. Default true (JGroups: false). The bundler already
+        /// fills frames, so Nagle's algorithm would only delay the last frame of a turn, by up to
+        /// 40 ms if the peer delays its acknowledgements.
         tcp_nodelay: bool = true,
-        /// Connections that were not used for this long are closed. Milliseconds, default 0: never.
+        /// The idle time after which a connection is closed, in milliseconds. Default 0: never.
         conn_expire_time: Duration = Duration::ZERO,
-        /// Requested receive buffer of a connection, in bytes. Default 0: the system's choice.
+        /// Requested receive buffer of a connection, in bytes. Default 0: the OS default.
         recv_buf_size: ByteSize = ByteSize(0),
-        /// Requested send buffer of a connection, in bytes. Default 0: the system's choice.
+        /// Requested send buffer of a connection, in bytes. Default 0: the OS default.
         send_buf_size: ByteSize = ByteSize(0),
-        /// Frames longer than this are refused and their connection closed, in bytes. Default 64
-        /// MB; 0 accepts any length, as JGroups does.
+        /// Maximum length of a received frame, in bytes. A longer frame is rejected and its
+        /// connection is closed. 0 accepts any length, as JGroups does. Default 64 MB.
         max_length: ByteSize = ByteSize(64_000_000),
-        /// At most this many bytes wait for a connection to take them; beyond it the newest are
-        /// dropped, and the reliable protocols send them again. Default 32 MB. Not in JGroups, whose
-        /// `max_send_queue` counts messages.
+        /// Capacity of a connection's send queue, in bytes. When it is full, the newest frames are
+        /// dropped, and the reliable protocols retransmit them. Default 32 MB. Not in JGroups,
+        /// whose `max_send_queue` counts messages.
         send_queue_bytes: ByteSize = ByteSize(32_000_000),
-        /// Several messages share a packet as long as it does not grow beyond this many bytes
-        /// (JGroups `bundler.max_size`). Default 64000.
+        /// Maximum size of a packet that bundles several messages, in bytes (JGroups
+        /// `bundler.max_size`). Default 64000.
         max_size: ByteSize = ByteSize(64_000),
     }
 }
 
 attributes! {
-    /// All members in one process, joined by a hub (JGroups `SHARED_LOOPBACK`).
+    /// Settings of the in-process transport, which connects members through a hub (JGroups
+    /// `SHARED_LOOPBACK`).
     pub struct InProcessConfig for "SHARED_LOOPBACK" {
-        /// Members meet on the hub of this name. Default "default".
+        /// The name of the hub. Members with the same hub can reach each other. Default "default".
         hub: String = String::from("default"),
-        /// Several messages share a packet as long as it does not grow beyond this many bytes
-        /// (JGroups `bundler.max_size`). Default 64000.
+        /// Maximum size of a packet that bundles several messages, in bytes (JGroups
+        /// `bundler.max_size`). Default 64000.
         max_size: ByteSize = ByteSize(64_000),
     }
 }

@@ -1,9 +1,12 @@
-//! The bottom layer: between messages and packets (JGroups `TP` with its subclasses and bundler).
+//! The bottom layer, which converts between messages and packets (JGroups `TP`, its subclasses and
+//! its bundler).
 //!
-//! Down, it stamps a message with its source and cluster, loops back what this member is to receive
-//! itself, and gathers the rest into frames. Up, it drops what is not for this member and sorts the
-//! rest into batches. It never retransmits and never blocks: what cannot leave is dropped and
-//! counted, and the reliable protocols above send it again.
+//! For outgoing messages, it sets the source and cluster, loops back those addressed to this
+//! member, and bundles the rest into frames. For incoming messages, it drops those that are not for
+//! this member and groups the rest into batches.
+//!
+//! It never retransmits and never blocks. Messages that cannot be sent are dropped and counted, and
+//! the reliable protocols above retransmit them.
 
 mod bundler;
 mod config;
@@ -29,12 +32,12 @@ use bundler::{Bundler, Closed, Target};
 use core::time::Duration;
 use unresolved::Unresolved;
 
-/// Members without address are looked at again.
+/// Retries the resolution of unknown addresses.
 const TICK: TimerKey = TimerKey(1);
-/// Connections of those who left are given up.
+/// Closes the connections to members that have left.
 const RETAIN: TimerKey = TimerKey(2);
 
-/// Who left a view can still be sent to for so long: its leave response has to arrive.
+/// How long a member remains reachable after leaving the view, so that its leave response arrives.
 const LEAVE_GRACE: Duration = Duration::from_secs(5);
 
 /// The transport protocol.
@@ -44,9 +47,10 @@ pub struct Transport {
     running: bool,
     bundler: Bundler,
     unresolved: Unresolved,
-    /// The view whose event has passed. Frames that were filled before it go to the earlier one.
+    /// The last view whose event reached this layer. Frames filled before that event are sent to
+    /// the previous view.
     view: Option<Arc<View>>,
-    /// Who left, and when; forgotten after [`LEAVE_GRACE`].
+    /// Departed members and the time they left. Entries expire after [`LEAVE_GRACE`].
     leavers: BTreeMap<Uuid, Time>,
     counters: Counters,
 }
@@ -71,7 +75,7 @@ impl Counters {
 }
 
 impl Transport {
-    /// A transport of the kind that `config` is for.
+    /// Creates the transport that `config` describes.
     #[must_use]
     pub fn new(config: impl Into<TransportConfig>) -> Self {
         let config = config.into();
@@ -87,7 +91,7 @@ impl Transport {
     }
 
     fn install_view(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
-        // What was multicast in the earlier view goes to the members of that view.
+        // Multicasts sent in the previous view go to the members of that view.
         if let Some(open) = self.bundler.close(Target::Group) {
             self.transmit(open, cx);
         }
@@ -102,7 +106,7 @@ impl Transport {
         }
     }
 
-    /// Gives up connections and queues of those whose grace is over.
+    /// Drops the connections and queues of departed members whose grace period has ended.
     fn retain_peers(&mut self, cx: &mut Cx<'_>) {
         let view = self.view.clone().filter(|_| cx.group().view.is_some());
         let Some(view) = view else { return };
@@ -133,12 +137,13 @@ impl Transport {
         }
     }
 
-    /// Refuses what no packet can carry. What is numbered must not get so far ([`crate::stack::size`]).
+    /// Returns a refusal if `m` fits into no packet. A message with a seqno must have been refused
+    /// earlier ([`crate::stack::size`]).
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
-        // A packet with one message begins with version and packet flags.
+        // A single-message packet starts with the version and the packet flags.
         const PACKET_START: usize = 3;
         let limit = self.config.packet_limit()?;
-        // Payloads far below the limit are the rule; only the others are measured.
+        // Most payloads are far below the limit and need no exact measurement.
         if m.length() < limit / 2 && m.headers.len() < 16 {
             return None;
         }
@@ -152,7 +157,7 @@ impl Transport {
     }
 }
 
-/// What the transport adds to every message that leaves.
+/// Returns the header that the transport adds to every outgoing message.
 fn own_header(cx: &Cx<'_>) -> Header {
     Header::Tp(TpHeader { cluster: Some(cx.group().cluster.clone()), rtt: Rtt::None })
 }
@@ -213,16 +218,16 @@ impl Protocol for Transport {
         Flow::Stop
     }
 
-    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        let fits = |limit| row.longest() < limit / 2;
-        let numbered = row.numbers.is_some();
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        let fits = |limit| run.longest() < limit / 2;
+        let numbered = run.numbers.is_some();
         if !self.running || !numbered || !self.config.packet_limit().is_none_or(fits) {
             return RunFlow::Split;
         }
-        let none = MessageRun::sent(row.src, Vec::new());
-        let row = core::mem::replace(row, none);
-        cx.loopback_run(row.clone());
-        self.route_run(row, cx);
+        let none = MessageRun::sent(run.src, Vec::new());
+        let run = core::mem::replace(run, none);
+        cx.loopback_run(run.clone());
+        self.route_run(run, cx);
         RunFlow::Pass
     }
 
@@ -243,8 +248,8 @@ impl Protocol for Transport {
         match query {
             Query::PacketSize(reply) => reply.send(self.config.max_size() as u64),
             Query::MaxPayload(reply) => {
-                let around = HEADROOM + group.cluster.len() as u64;
-                reply.send(self.config.frame_limit()?.saturating_sub(around).min(LARGEST))
+                let overhead = HEADROOM + group.cluster.len() as u64;
+                reply.send(self.config.frame_limit()?.saturating_sub(overhead).min(LARGEST))
             }
             _ => None,
         }
@@ -269,7 +274,7 @@ impl Protocol for Transport {
             NetEvent::ConnectionRefused(at) => {
                 cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at))
             }
-            // Of protocols that are not in this stack.
+            // These events belong to protocols that are not in this stack.
             NetEvent::Discovery(_) | NetEvent::Stream(..) | NetEvent::Lookup(..) => {}
         }
     }

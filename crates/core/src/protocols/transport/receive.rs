@@ -1,8 +1,9 @@
-//! What arrives: each message is checked (destination, cluster, sender) and sorted into batches.
+//! The receive path: validates each message's destination, cluster and sender, and groups the
+//! messages into batches.
 //!
-//! Matches `TP.handleSingleMessage` and `TP.handleMessageBatch` in effect: out-of-band messages go
-//! up before regular ones, and out-of-band messages with DONT_BUNDLE each alone. Nothing of another
-//! cluster leaves a trace in our state.
+//! The effect matches `TP.handleSingleMessage` and `TP.handleMessageBatch`: OOB messages are
+//! delivered before regular ones, and OOB messages with DONT_BUNDLE are delivered individually.
+//! Traffic of other clusters does not affect protocol state.
 
 use super::Transport;
 use crate::stack::net::without_scope;
@@ -13,23 +14,23 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// Batches of one frame, in the order in which they go up.
+/// The batches of one frame, in delivery order.
 #[derive(Debug, Default)]
 struct Sorted {
     oob: Vec<Batch>,
     regular: Vec<Batch>,
-    /// Messages of the frame that were not added yet.
-    left: usize,
+    /// The number of the frame's messages that have not been added yet.
+    remaining: usize,
 }
 
 impl Sorted {
-    /// Appends a message to the last batch of its class if it is of the same sender, so that order
-    /// is kept and the work is linear whatever the frame holds.
+    /// Appends a message to the last batch of its class if the sender is the same, or else starts a
+    /// new batch. This preserves order and takes linear time for any frame.
     fn add(&mut self, src: Uuid, m: wire::Message) {
         let oob = m.has(Flags::OOB);
         let batches = if oob { &mut self.oob } else { &mut self.regular };
         // Most frames are one batch.
-        let room = if !batches.is_empty() || alone(&m) { 1 } else { self.left };
+        let capacity = if !batches.is_empty() || alone(&m) { 1 } else { self.remaining };
         match batches.last_mut() {
             Some(b)
                 if b.src == src
@@ -39,26 +40,26 @@ impl Sorted {
             {
                 b.push(m.into());
             }
-            Some(_) | None => batches.push(Batch::begun(src, m.into(), room)),
+            Some(_) | None => batches.push(Batch::with_first(src, m.into(), capacity)),
         }
     }
 }
 
-/// Whether a message is dispatched on its own.
+/// Returns whether a message is dispatched in its own batch.
 fn alone(m: &wire::Message) -> bool {
     m.flags.contains(Flags::OOB | Flags::DONT_BUNDLE)
 }
 
 impl Transport {
-    /// A packet that could be read.
+    /// Handles a decoded frame.
     pub(super) fn receive(&mut self, frame: Frame, from: Option<SocketAddr>, cx: &mut Cx<'_>) {
         if from.map(without_scope) == Some(without_scope(cx.group().physical)) {
-            // A socket hears its own multicasts too; the copies went up when they were sent.
+            // A socket receives its own multicasts, which were already delivered by loopback.
             return cx.drop_from_peer(DropReason::OwnMulticast, None);
         }
         if frame.version != cx.group().wire.version {
             let now = cx.now;
-            cx.strangers().version(frame.version, now, from);
+            cx.foreign_traffic().version(frame.version, now, from);
         }
         let mut sorted = Sorted::default();
         match frame.body {
@@ -70,12 +71,12 @@ impl Transport {
             FrameBody::List { cluster, messages, .. } => {
                 let cluster = cluster.unwrap_or_default();
                 let foreign = (cluster != cx.group().cluster).then_some(cluster);
-                sorted.left = messages.len();
+                sorted.remaining = messages.len();
                 for mut m in messages {
                     if let Some(src) = self.admit(&mut m, foreign.as_ref(), from, cx) {
                         sorted.add(src, m);
                     }
-                    sorted.left -= 1;
+                    sorted.remaining -= 1;
                 }
             }
         }
@@ -85,7 +86,8 @@ impl Transport {
         }
     }
 
-    /// A packet that is a row. What is not of a member of our cluster is looked at message by message.
+    /// Handles a packet that holds a message run. Unless it comes from another member of this
+    /// cluster, its messages are validated individually.
     pub(super) fn receive_run(
         &mut self,
         start: RunStart,
@@ -93,21 +95,24 @@ impl Transport {
         from: Option<SocketAddr>,
         cx: &mut Cx<'_>,
     ) {
-        let returned = from.map(without_scope) == Some(without_scope(cx.group().physical));
-        let ours = start.cluster == cx.group().cluster && start.src != cx.local();
-        let row = MessageRun::of_packet(&start, payloads);
-        if ours && !returned {
-            self.counters.received += row.len() as u64;
-            return cx.run_up(row);
+        let is_own_packet = from.map(without_scope) == Some(without_scope(cx.group().physical));
+        let from_peer = start.cluster == cx.group().cluster && start.src != cx.local();
+        let run = MessageRun::of_packet(&start, payloads);
+        if from_peer && !is_own_packet {
+            self.counters.received += run.len() as u64;
+            return cx.run_up(run);
         }
-        let messages = row.into_batch().take_all().into_iter().map(|m| m.wire).collect();
+        let messages = run.into_batch().take_all().into_iter().map(|m| m.wire).collect();
         let src = Some(Address::Uuid(start.src));
         let body = FrameBody::List { dest: None, src, cluster: Some(start.cluster), messages };
         self.receive(Frame { version: cx.group().wire.version, multicast: true, body }, from, cx);
     }
 
-    /// The sender, if a message may go up; if not, it is counted. `foreign`: the list around it is of this
-    /// other cluster, which matters for all but those that are dispatched on their own.
+    /// Validates a message and returns its sender if it is to be delivered. Rejected messages are
+    /// counted.
+    ///
+    /// `foreign` is the cluster name of the enclosing list, if that is another cluster. It does not
+    /// apply to messages that are dispatched individually.
     fn admit(
         &mut self,
         m: &mut wire::Message,
@@ -122,7 +127,8 @@ impl Transport {
             _ if names_other_cluster(m, cx) => Err(DropReason::WrongCluster),
             None => Err(DropReason::BadSender),
             Some(s) if s == cx.local() && m.is_multicast() => Err(DropReason::OwnMulticast),
-            // Unicasts to ourselves never touch the network: somebody else uses our name.
+            // Unicasts to this member itself never use the network, so another process is using its
+            // address.
             Some(s) if s == cx.local() => Err(DropReason::BadSender),
             Some(s) => Ok(s),
         };
@@ -132,14 +138,15 @@ impl Transport {
                 if why == DropReason::WrongCluster {
                     let name = cluster_of(m).or(foreign).cloned().unwrap_or_default();
                     let now = cx.now;
-                    cx.strangers().cluster(&name, now, from);
+                    cx.foreign_traffic().cluster(&name, now, from);
                 }
                 cx.drop_from_peer(why, src);
                 return None;
             }
         };
-        self.learn_place(src, m, from, cx);
-        // Nobody above reads the transport's header, and it keeps the packet in memory.
+        self.learn_address(src, m, from, cx);
+        // No higher layer reads the transport's header, and it would keep the packet's buffer
+        // alive.
         match m.headers.remove(ProtId::TP) {
             Some(Header::Tp(TpHeader { rtt: Rtt::Request(index), .. })) => {
                 self.answer_probe(src, m, index, cx);
@@ -150,11 +157,14 @@ impl Transport {
         }
     }
 
-    /// A packet tells where an unknown sender is: datagrams leave from the sender's unicast socket,
-    /// and who opens a stream says in the handshake where it listens. Messages with the header of
-    /// reliable multicast do not count: another member may have sent one again on behalf of its
-    /// author. What discovery says is never overwritten.
-    fn learn_place(
+    /// Learns the physical address of an unknown sender from its packet. Datagrams are sent from
+    /// the sender's unicast socket, and a TCP peer announces its listening address in the
+    /// handshake.
+    ///
+    /// Messages with a reliable multicast header are ignored, because another member may have
+    /// retransmitted them on behalf of their author. An address from discovery is never
+    /// overwritten.
+    fn learn_address(
         &mut self,
         src: Uuid,
         m: &wire::Message,
@@ -169,7 +179,7 @@ impl Transport {
         }
     }
 
-    /// Answers a round-trip probe; probes never reach other protocols.
+    /// Responds to a round-trip probe. Probes never reach other protocols.
     fn answer_probe(&mut self, to: Uuid, probe: &wire::Message, index: i32, cx: &mut Cx<'_>) {
         let rtt = Rtt::Response(index);
         let header = Header::Tp(TpHeader { cluster: Some(cx.group().cluster.clone()), rtt });
@@ -183,7 +193,7 @@ impl Transport {
     }
 }
 
-/// To the group, to this member, or to its physical address.
+/// Returns whether `dest` is the group, this member, or its physical address.
 fn is_for_us(dest: Option<&Address>, cx: &Cx<'_>) -> bool {
     match dest {
         None => true,
@@ -194,7 +204,7 @@ fn is_for_us(dest: Option<&Address>, cx: &Cx<'_>) -> bool {
     }
 }
 
-/// A message names its cluster itself; one that does not passes.
+/// Returns whether the message's own header names another cluster. A missing name is accepted.
 fn names_other_cluster(m: &wire::Message, cx: &Cx<'_>) -> bool {
     cluster_of(m).is_some_and(|c| *c != cx.group().cluster)
 }

@@ -1,5 +1,5 @@
-//! Where a message goes: back to this member, to the group, to a member's physical address, or into
-//! the queue of those whose address is not known yet.
+//! Routes outgoing messages: to loopback, to the group, to a member's physical address, or into the
+//! queue for unresolved addresses.
 
 use super::bundler::{Closed, Content, Target};
 use super::unresolved::Unresolved;
@@ -10,65 +10,70 @@ use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, MessageRun, Uuid, wire
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// What the destination of a message means to its sender.
-enum Way {
+/// The classification of a message's destination.
+enum Destination {
     Group,
-    Myself,
+    Local,
     Member(Uuid),
     Physical(SocketAddr),
-    /// No transport can reach it: the master of a site, a time stamp.
-    Nowhere,
+    /// An address that no transport can reach, such as a site master or a timestamp.
+    Unroutable,
 }
 
-impl Way {
-    fn of(dest: Option<&Address>, cx: &Cx<'_>) -> Way {
-        let Some(dest) = dest else { return Way::Group };
+impl Destination {
+    fn of(dest: Option<&Address>, cx: &Cx<'_>) -> Destination {
+        let Some(dest) = dest else { return Destination::Group };
         match (dest.uuid(), dest.socket_addr()) {
-            (Some(m), _) if m == cx.local() => Way::Myself,
-            (Some(m), _) => Way::Member(m),
-            (None, Some(at)) if at == cx.group().physical => Way::Myself,
-            (None, Some(at)) => Way::Physical(at),
-            (None, None) => Way::Nowhere,
+            (Some(m), _) if m == cx.local() => Destination::Local,
+            (Some(m), _) => Destination::Member(m),
+            (None, Some(at)) if at == cx.group().physical => Destination::Local,
+            (None, Some(at)) => Destination::Physical(at),
+            (None, None) => Destination::Unroutable,
         }
     }
 }
 
 impl Transport {
-    /// Loops back what this member is to receive itself. Whether the message must travel.
-    /// Copies carry the headers of all layers above: reliable multicast finds its own message by them.
+    /// Loops back a message that this member must receive itself. Returns whether the message must
+    /// also be sent over the network.
+    ///
+    /// The looped-back message keeps the headers of all higher layers, by which reliable multicast
+    /// recognizes its own messages.
     pub(super) fn loop_back(m: &mut Message, cx: &mut Cx<'_>) -> bool {
-        match Way::of(m.dest.as_ref(), cx) {
-            Way::Myself => {
+        match Destination::of(m.dest.as_ref(), cx) {
+            Destination::Local => {
                 cx.loopback(core::mem::take(m));
                 false
             }
-            Way::Group => {
+            Destination::Group => {
                 if !m.hints.contains(wire::Hints::DONT_LOOPBACK) {
                     cx.loopback(m.clone());
                 }
                 true
             }
-            Way::Member(_) | Way::Physical(_) | Way::Nowhere => true,
+            Destination::Member(_) | Destination::Physical(_) | Destination::Unroutable => true,
         }
     }
 
-    /// Puts a complete message in the frame of its destination.
+    /// Adds a message, with all its headers, to the frame of its destination.
     pub(super) fn route(&mut self, m: Message, cx: &mut Cx<'_>) {
-        match Way::of(m.dest.as_ref(), cx) {
-            Way::Group => self.bundle(Target::Group, m, cx),
-            Way::Physical(at) => self.bundle(Target::Physical(at), m, cx),
-            Way::Member(to) => match self.address_of(to, cx) {
+        match Destination::of(m.dest.as_ref(), cx) {
+            Destination::Group => self.bundle(Target::Group, m, cx),
+            Destination::Physical(at) => self.bundle(Target::Physical(at), m, cx),
+            Destination::Member(to) => match self.address_of(to, cx) {
                 Some(at) => {
                     self.release(to, at, cx);
                     self.bundle(Target::Member(to, at), m, cx);
                 }
                 None => self.wait_for_address(to, m, cx),
             },
-            Way::Nowhere | Way::Myself => cx.drop_from_peer(DropReason::NoAddress, None),
+            Destination::Unroutable | Destination::Local => {
+                cx.drop_from_peer(DropReason::NoAddress, None)
+            }
         }
     }
 
-    /// Where `m` is, as far as the address book says.
+    /// Returns the physical address of `m` from the address book.
     pub(super) fn address_of(&self, m: Uuid, cx: &Cx<'_>) -> Option<SocketAddr> {
         cx.group().addresses.physical(m)
     }
@@ -87,9 +92,9 @@ impl Transport {
         }
     }
 
-    /// Puts a row with numbers in frames to the group.
-    pub(super) fn route_run(&mut self, row: MessageRun, cx: &mut Cx<'_>) {
-        for full in self.bundler.add_row(row, &cx.group().cluster) {
+    /// Adds a message run that has seqnos to the group's frames.
+    pub(super) fn route_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
+        for full in self.bundler.add_run(run, &cx.group().cluster) {
             self.transmit(full, cx);
         }
     }
@@ -97,18 +102,18 @@ impl Transport {
     fn wait_for_address(&mut self, to: Uuid, m: Message, cx: &mut Cx<'_>) {
         let len = m.listed_len(None);
         let now = cx.now;
-        cx.strangers().nowhere(to, now);
+        cx.foreign_traffic().unresolved(to, now);
         let dropped = self.unresolved.queue(to, m, len, cx.now);
         self.count_unreachable(dropped, to, cx);
         if self.unresolved.ask(to, cx.now) {
-            cx.raise(Dir::Up, DiscoveryEvent::WhoHas(to));
+            cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(to));
         }
         if cx.armed(TICK).is_none() {
             cx.arm(TICK, cx.now + Unresolved::ASK_EVERY);
         }
     }
 
-    /// The place of `m` is known: what waited for it leaves.
+    /// Sends the messages that waited for the address of `m`.
     pub(super) fn release(&mut self, m: Uuid, at: SocketAddr, cx: &mut Cx<'_>) {
         if self.unresolved.is_empty() {
             return;
@@ -118,7 +123,8 @@ impl Transport {
         }
     }
 
-    /// Looks again at those who are waited for: releases, expires, asks.
+    /// Revisits the unresolved queues: drops expired ones, sends those whose address is now known,
+    /// and repeats the lookup for the others.
     pub(super) fn retry_unresolved(&mut self, cx: &mut Cx<'_>) {
         let expired = self.unresolved.expire(cx.now);
         for _ in 0..expired {
@@ -128,7 +134,7 @@ impl Transport {
             if let Some(at) = self.address_of(m, cx) {
                 self.release(m, at, cx);
             } else if self.unresolved.ask(m, cx.now) {
-                cx.raise(Dir::Up, DiscoveryEvent::WhoHas(m));
+                cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(m));
             }
         }
         if !self.unresolved.is_empty() {
@@ -163,8 +169,8 @@ impl Transport {
         });
     }
 
-    /// Who gets a copy of a multicast where there is no multicast address: the members of the view
-    /// that was installed when it was sent; without a view, everybody who is known.
+    /// Returns the recipients of a multicast on a transport without IP multicast: the members of
+    /// the view in which it was sent or, without a view, all known addresses.
     fn peers(&mut self, cx: &mut Cx<'_>) -> Vec<SocketAddr> {
         let view = self.view.clone().filter(|_| cx.group().view.is_some());
         let Some(view) = view else {
@@ -176,14 +182,15 @@ impl Transport {
         let mut peers = Vec::with_capacity(view.members.len());
         for m in view.members.iter().filter(|m| **m != local) {
             match self.address_of(*m, cx) {
-                // A restarted process shares its address with its predecessor until that is excluded.
+                // A restarted process shares its address with its previous incarnation until that
+                // is excluded.
                 Some(at) if peers.contains(&at) => {}
                 Some(at) => peers.push(at),
                 None => {
                     let now = cx.now;
-                    cx.strangers().nowhere(*m, now);
+                    cx.foreign_traffic().unresolved(*m, now);
                     if self.unresolved.ask_for_multicast(*m, cx.now) {
-                        cx.raise(Dir::Up, DiscoveryEvent::WhoHas(*m));
+                        cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(*m));
                     }
                 }
             }

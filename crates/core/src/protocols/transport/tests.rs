@@ -1,4 +1,4 @@
-//! Tests of the transport alone: bottom layer of a stack with a probe on top.
+//! Tests of the transport in isolation, as the bottom layer of a stack with a probe on top.
 
 use super::*;
 use crate::stack::net::{OutFrame, Route};
@@ -28,7 +28,7 @@ fn at(member: u64) -> SocketAddr {
 }
 
 impl Bottom {
-    /// Member 1, connected, on this transport.
+    /// Creates member 1, connected over the given transport.
     fn on(config: impl Into<TransportConfig>) -> Self {
         let events = Arc::default();
         let layers: Vec<Box<dyn Protocol>> =
@@ -92,14 +92,14 @@ impl Bottom {
         self.stack.receive(self.now, NetEvent::Frame { frame, from });
     }
 
-    /// A message of `from`, alone in a packet.
+    /// Receives a single-message packet from `from`.
     fn arrive(&mut self, from: u64, m: wire::Message) {
-        self.receive(Some(at(from)), FrameBody::Single(signed(from, m)));
+        self.receive(Some(at(from)), FrameBody::Single(with_sender(from, m)));
     }
 
-    /// Messages of `from` in a list of `cluster`.
+    /// Receives a list of messages from `from` with the cluster name `cluster`.
     fn arrive_list(&mut self, from: u64, cluster: Option<&[u8]>, ms: Vec<wire::Message>) {
-        let messages = ms.into_iter().map(|m| signed(from, m)).collect();
+        let messages = ms.into_iter().map(|m| with_sender(from, m)).collect();
         let cluster = cluster.map(Bytes::copy_from_slice);
         let src = Some(id(from).into());
         self.receive(Some(at(from)), FrameBody::List { dest: None, src, cluster, messages });
@@ -121,29 +121,30 @@ impl Bottom {
         self.ops().into_iter().filter_map(frame).collect()
     }
 
-    fn told(&mut self) -> Vec<AppEvent> {
+    fn app_events(&mut self) -> Vec<AppEvent> {
         core::iter::from_fn(|| self.stack.poll_app()).collect()
     }
 
-    /// Deliveries as (sender, payload lengths).
+    /// Returns the deliveries as (sender, payload lengths).
     fn delivered(&mut self) -> Vec<(Uuid, Vec<usize>)> {
-        let told = self.told().into_iter();
-        told.filter_map(|e| match e {
-            AppEvent::Deliver(MessageBatch::List(d)) => {
-                Some((d.from, d.messages.iter().map(|m| m.length()).collect()))
-            }
-            _ => None,
-        })
-        .collect()
+        let app_events = self.app_events().into_iter();
+        app_events
+            .filter_map(|e| match e {
+                AppEvent::Deliver(MessageBatch::List(d)) => {
+                    Some((d.from, d.messages.iter().map(|m| m.length()).collect()))
+                }
+                _ => None,
+            })
+            .collect()
     }
 
-    /// How often each member was asked for.
-    fn asked(&self, m: u64) -> usize {
+    /// Returns the number of address lookups for member `m`.
+    fn lookups(&self, m: u64) -> usize {
         let events = self.events.lock().unwrap();
         events
             .iter()
             .filter(
-                |(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::WhoHas(x)) if *x == id(m)),
+                |(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::AddressNeeded(x)) if *x == id(m)),
             )
             .count()
     }
@@ -153,7 +154,7 @@ impl Bottom {
     }
 }
 
-fn signed(from: u64, mut m: wire::Message) -> wire::Message {
+fn with_sender(from: u64, mut m: wire::Message) -> wire::Message {
     m.src.get_or_insert(id(from).into());
     m
 }
@@ -170,10 +171,10 @@ fn tp(cluster: &'static [u8], rtt: Rtt) -> Header {
     Header::Tp(TpHeader { cluster: Some(Bytes::from_static(cluster)), rtt })
 }
 
-// Down.
+// Sending.
 
 #[test]
-fn a_message_leaves_with_source_and_cluster_and_its_token_is_resolved() {
+fn send_sets_source_and_cluster_and_resolves_token() {
     let mut t = Bottom::udp();
     t.send_as(to_all(10), Some(7));
     let frames = t.frames();
@@ -183,12 +184,12 @@ fn a_message_leaves_with_source_and_cluster_and_its_token_is_resolved() {
     assert_eq!(m.headers.get(ProtId::TP), Some(&tp(CLUSTER, Rtt::None)));
     let sent =
         |e: &AppEvent| matches!(e, AppEvent::Resolved { op: OpId(7), result: OpResult::Sent });
-    assert!(t.told().iter().any(sent));
+    assert!(t.app_events().iter().any(sent));
     assert_eq!(t.stack.tokens_outstanding(), 0);
 }
 
 #[test]
-fn messages_of_one_turn_share_a_frame_per_destination_in_order() {
+fn turn_is_bundled_per_destination_in_order() {
     let mut t = Bottom::udp();
     t.knows(&[2]);
     for n in 1..=3 {
@@ -204,7 +205,7 @@ fn messages_of_one_turn_share_a_frame_per_destination_in_order() {
 }
 
 #[test]
-fn a_full_frame_leaves_before_the_end_of_the_turn() {
+fn full_frame_is_sent_before_end_of_turn() {
     let mut t = Bottom::udp();
     t.send(to_all(40_000));
     assert!(t.stack.poll_net().is_none());
@@ -213,22 +214,22 @@ fn a_full_frame_leaves_before_the_end_of_the_turn() {
 }
 
 #[test]
-fn own_multicasts_come_back_with_all_headers_unless_the_sender_declines() {
+fn multicasts_loop_back_with_headers_unless_disabled() {
     let mut t = Bottom::udp();
     t.send(to_all(5).with_header(ProtId::MERGE3, Header::Heartbeat));
     let mut quiet = to_all(6);
     quiet.hints = wire::Hints::DONT_LOOPBACK;
     t.send(quiet);
-    let told = t.told();
-    let [AppEvent::Deliver(MessageBatch::List(d))] = &told[..] else {
-        panic!("one delivery, not {told:?}")
+    let app_events = t.app_events();
+    let [AppEvent::Deliver(MessageBatch::List(d))] = &app_events[..] else {
+        panic!("one delivery, not {app_events:?}")
     };
     assert_eq!((d.from, d.messages[0].length()), (id(1), 5));
     assert!(d.messages[0].headers.get(ProtId::MERGE3).is_some());
 }
 
 #[test]
-fn unicasts_to_oneself_never_touch_the_network() {
+fn unicasts_to_self_bypass_the_network() {
     let mut t = Bottom::udp();
     t.send(to(1, 5));
     t.send(wire::Message::unicast(Address::from(at(1)), Body::bytes(alloc::vec![1; 6])));
@@ -244,7 +245,7 @@ fn a_physical_destination_needs_no_address_book() {
 }
 
 #[test]
-fn a_message_that_fits_in_no_datagram_is_refused() {
+fn message_larger_than_a_datagram_is_refused() {
     let mut t = Bottom::udp();
     t.send_as(to_all(UdpConfig::MAX_DATAGRAM), Some(1));
     let refused = |e: &AppEvent| {
@@ -253,19 +254,19 @@ fn a_message_that_fits_in_no_datagram_is_refused() {
             AppEvent::Resolved { result: OpResult::Refused(SendRefusal::TooLarge { .. }), .. }
         )
     };
-    assert!(t.told().iter().any(refused));
+    assert!(t.app_events().iter().any(refused));
     assert!(t.frames().is_empty());
 }
 
 // Unknown addresses.
 
 #[test]
-fn a_unicast_waits_for_its_address_and_leaves_when_it_is_learned() {
+fn unicast_is_queued_until_address_is_learned() {
     let mut t = Bottom::tcp();
     t.send(to(2, 1));
     t.send(to(2, 2));
     assert!(t.frames().is_empty());
-    assert_eq!(t.asked(2), 1);
+    assert_eq!(t.lookups(2), 1);
     t.learns(2);
     let frames = t.frames();
     assert_eq!(frames[0].route, Route::Peer(at(2)));
@@ -274,7 +275,7 @@ fn a_unicast_waits_for_its_address_and_leaves_when_it_is_learned() {
 }
 
 #[test]
-fn what_waited_leaves_before_what_is_sent_after_the_address_appeared() {
+fn queued_unicasts_are_sent_before_newer_ones() {
     let mut t = Bottom::tcp();
     t.send(to(2, 1));
     t.knows(&[2]);
@@ -284,18 +285,18 @@ fn what_waited_leaves_before_what_is_sent_after_the_address_appeared() {
 }
 
 #[test]
-fn a_waiting_member_is_asked_for_every_two_seconds_until_a_minute_is_over() {
+fn address_lookup_repeats_until_queue_expires() {
     let mut t = Bottom::tcp();
     t.send(to(2, 1));
     for _ in 0..100 {
         t.advance(Duration::from_secs(1));
     }
-    assert_eq!(t.asked(2), 30);
+    assert_eq!(t.lookups(2), 30);
     assert_eq!(t.dropped(DropReason::NoAddress), 1);
 }
 
 #[test]
-fn a_packet_tells_where_an_unknown_sender_is() {
+fn sender_address_is_learned_from_packet() {
     let mut t = Bottom::udp();
     t.send(to(2, 1));
     t.arrive(2, to_all(3));
@@ -304,26 +305,26 @@ fn a_packet_tells_where_an_unknown_sender_is() {
 }
 
 #[test]
-fn a_retransmitted_multicast_tells_nothing_of_its_authors_place() {
+fn address_is_not_learned_from_reliable_multicast() {
     let mut t = Bottom::udp();
     let header = wire::header::NakAckHeader::Msg(1);
     let m = to_all(3).with_header(ProtId::NAKACK2, Header::NakAck(header));
-    t.receive(Some(at(3)), FrameBody::Single(signed(2, m)));
+    t.receive(Some(at(3)), FrameBody::Single(with_sender(2, m)));
     assert_eq!(t.stack.group().addresses.physical(id(2)), None);
 }
 
 #[test]
-fn what_is_known_is_not_overwritten_by_a_packet() {
+fn packet_does_not_overwrite_known_address() {
     let mut t = Bottom::udp();
     t.knows(&[2]);
-    t.receive(Some(at(9)), FrameBody::Single(signed(2, to_all(3))));
+    t.receive(Some(at(9)), FrameBody::Single(with_sender(2, to_all(3))));
     assert_eq!(t.stack.group().addresses.physical(id(2)), Some(at(2)));
 }
 
 // Multicast without a multicast address.
 
 #[test]
-fn without_a_view_a_multicast_goes_to_everybody_known() {
+fn multicast_without_view_goes_to_all_known_addresses() {
     let mut t = Bottom::tcp();
     t.knows(&[2, 3]);
     t.send(to_all(1));
@@ -331,7 +332,7 @@ fn without_a_view_a_multicast_goes_to_everybody_known() {
 }
 
 #[test]
-fn with_a_view_a_multicast_goes_to_its_members_and_the_unknown_are_asked_for() {
+fn multicast_goes_to_view_and_looks_up_unknown_members() {
     let mut t = Bottom::tcp();
     t.knows(&[2, 4]);
     t.install(1, &[1, 2, 3]);
@@ -339,11 +340,11 @@ fn with_a_view_a_multicast_goes_to_its_members_and_the_unknown_are_asked_for() {
     assert_eq!(t.frames()[0].route, Route::Peers([at(2)].into()));
     t.send(to_all(1));
     let _ = t.frames();
-    assert_eq!(t.asked(3), 1);
+    assert_eq!(t.lookups(3), 1);
 }
 
 #[test]
-fn who_was_excluded_multicasts_to_everybody_known_again() {
+fn excluded_member_multicasts_to_all_known_addresses() {
     let mut t = Bottom::tcp();
     t.knows(&[2, 3]);
     t.install(1, &[1, 2]);
@@ -365,7 +366,7 @@ fn a_multicast_goes_to_the_view_that_it_was_sent_in() {
 }
 
 #[test]
-fn a_leaver_keeps_its_connection_for_five_seconds() {
+fn departed_member_stays_connected_for_five_seconds() {
     let mut t = Bottom::tcp();
     t.knows(&[2, 3]);
     t.install(1, &[1, 2, 3]);
@@ -383,10 +384,10 @@ fn a_leaver_keeps_its_connection_for_five_seconds() {
     assert_eq!(retained(&mut t), [[at(2)]]);
 }
 
-// Up.
+// Receiving.
 
 #[test]
-fn what_is_not_for_us_is_dropped() {
+fn message_for_another_destination_is_dropped() {
     let mut t = Bottom::udp();
     t.arrive(2, to(3, 1));
     t.arrive(2, wire::Message::unicast(Address::from(at(3)), Body::Empty));
@@ -408,7 +409,7 @@ fn a_single_message_is_dropped_only_if_it_names_another_cluster() {
 }
 
 #[test]
-fn a_list_must_name_our_cluster_except_for_messages_dispatched_alone() {
+fn foreign_list_is_dropped_except_unbundled_messages() {
     for cluster in [None, Some(&b"other"[..])] {
         let mut t = Bottom::udp();
         let alone = to_all(2).with_flags(Flags::OOB | Flags::DONT_BUNDLE);
@@ -419,7 +420,7 @@ fn a_list_must_name_our_cluster_except_for_messages_dispatched_alone() {
 }
 
 #[test]
-fn nothing_of_another_cluster_leaves_a_trace() {
+fn address_is_not_learned_from_another_cluster() {
     let mut t = Bottom::udp();
     t.arrive(2, to_all(1).with_header(ProtId::TP, tp(b"other", Rtt::None)));
     assert_eq!(t.stack.group().addresses.physical(id(2)), None);
@@ -429,7 +430,7 @@ fn nothing_of_another_cluster_leaves_a_trace() {
 fn own_multicasts_from_the_network_are_dropped() {
     let mut t = Bottom::udp();
     t.arrive(1, to_all(1));
-    t.receive(Some(at(5)), FrameBody::Single(signed(1, to_all(1))));
+    t.receive(Some(at(5)), FrameBody::Single(with_sender(1, to_all(1))));
     assert_eq!(t.dropped(DropReason::OwnMulticast), 2);
     assert!(t.delivered().is_empty());
 }
@@ -445,7 +446,7 @@ fn a_sender_without_identity_is_dropped() {
 }
 
 #[test]
-fn out_of_band_messages_of_a_list_go_up_first_and_unbundled_ones_alone() {
+fn oob_is_delivered_first_and_unbundled_individually() {
     let mut t = Bottom::udp();
     let oob = |n| to_all(n).with_flags(Flags::OOB);
     let alone = |n| to_all(n).with_flags(Flags::OOB | Flags::DONT_BUNDLE);
@@ -458,14 +459,14 @@ fn out_of_band_messages_of_a_list_go_up_first_and_unbundled_ones_alone() {
 #[test]
 fn messages_of_several_senders_in_a_list_are_batched_by_sender() {
     let mut t = Bottom::udp();
-    let list = [to_all(1), signed(3, to_all(2)), to_all(3)];
+    let list = [to_all(1), with_sender(3, to_all(2)), to_all(3)];
     t.arrive_list(2, Some(CLUSTER), list.into());
     let senders: Vec<Uuid> = t.delivered().into_iter().map(|(from, _)| from).collect();
     assert_eq!(senders, [id(2), id(3), id(2)]);
 }
 
 #[test]
-fn a_round_trip_probe_is_answered_and_goes_no_further() {
+fn round_trip_probe_is_handled_by_the_transport() {
     let mut t = Bottom::udp();
     t.knows(&[2]);
     let probe = to(1, 0).with_flags(Flags::OOB);
@@ -491,9 +492,9 @@ fn unreadable_packets_are_counted_by_reason() {
     t.stack.receive(t.now, NetEvent::Undecodable { error: version, from: None });
     assert_eq!(t.dropped(DropReason::WrongVersion), 2);
     assert_eq!(t.dropped(DropReason::Undecodable), 1);
-    let strangers = t.stack.strangers();
-    assert!(strangers.versions.contains_key(&Version::new(5, 4, 0)), "{strangers:?}");
-    assert!(strangers.garbage.is_some());
+    let foreign = t.stack.foreign_traffic();
+    assert!(foreign.versions.contains_key(&Version::new(5, 4, 0)), "{foreign:?}");
+    assert!(foreign.garbage.is_some());
 }
 
 #[test]
@@ -501,14 +502,14 @@ fn the_names_of_other_clusters_are_remembered() {
     let mut t = Bottom::udp();
     t.arrive_list(2, Some(b"staging"), [to_all(1), to_all(2)].into());
     t.arrive(3, to_all(1).with_header(ProtId::TP, tp(b"a\x1b[2J", Rtt::None)));
-    let heard: Vec<(&[u8], u64)> =
-        t.stack.strangers().clusters.iter().map(|(name, h)| (&name[..], h.times)).collect();
-    assert_eq!(heard, [(&b"a\x1b[2J"[..], 1), (b"staging", 2)]);
+    let seen: Vec<(&[u8], u64)> =
+        t.stack.foreign_traffic().clusters.iter().map(|(name, h)| (&name[..], h.times)).collect();
+    assert_eq!(seen, [(&b"a\x1b[2J"[..], 1), (b"staging", 2)]);
     assert!(t.delivered().is_empty());
 }
 
 #[test]
-fn stopping_sends_what_is_bundled_then_closes() {
+fn stop_flushes_open_frames_before_shutdown() {
     let mut t = Bottom::tcp();
     t.knows(&[2]);
     t.send(to(2, 1));

@@ -1,6 +1,7 @@
-//! Unicasts to members whose physical address is not known yet: they wait, bounded in number, bytes
-//! and time, while discovery is asked. What does not fit or waits too long is dropped and counted;
-//! the reliable protocols send it again.
+//! Queues unicasts to members whose physical address is unknown, while discovery looks it up.
+//!
+//! The queues are bounded in messages, bytes and age. Messages beyond a bound are dropped and
+//! counted, and the reliable protocols retransmit them.
 
 use crate::{Message, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
@@ -11,7 +12,7 @@ use core::time::Duration;
 #[derive(Debug, Default)]
 pub(super) struct Unresolved {
     queues: BTreeMap<Uuid, Queue>,
-    /// When a member was last asked for because of a multicast that it should get.
+    /// The time of the last lookup that a multicast triggered, by member.
     asked_for_multicast: BTreeMap<Uuid, Time>,
 }
 
@@ -24,20 +25,21 @@ struct Queue {
 }
 
 impl Unresolved {
-    /// Messages that wait for one member.
+    /// Maximum number of queued messages per member.
     pub(super) const MAX_MESSAGES: usize = 128;
-    /// Bytes that wait for one member.
+    /// Maximum queued bytes per member.
     pub(super) const MAX_BYTES: usize = 1_000_000;
-    /// Members that are waited for.
+    /// Maximum number of members with a queue.
     pub(super) const MAX_MEMBERS: usize = 256;
     /// A queue older than this is dropped.
     pub(super) const MAX_AGE: Duration = Duration::from_secs(60);
-    /// A member is asked for at most once in this time.
+    /// Minimum interval between lookups of a member.
     pub(super) const ASK_EVERY: Duration = Duration::from_secs(2);
-    /// The same, when the reason is a multicast.
+    /// Minimum interval between lookups that multicasts trigger.
     pub(super) const ASK_FOR_MULTICAST_EVERY: Duration = Duration::from_secs(10);
 
-    /// Queues a message for `m`; returns how many had to be dropped for it, oldest first.
+    /// Queues a message for `m`. Returns the number of older messages that were evicted, oldest
+    /// first.
     pub(super) fn queue(&mut self, m: Uuid, message: Message, len: usize, now: Time) -> usize {
         let mut dropped = 0;
         if !self.queues.contains_key(&m) && self.queues.len() >= Self::MAX_MEMBERS {
@@ -62,7 +64,7 @@ impl Unresolved {
         dropped
     }
 
-    /// Whether `m`, for whom messages wait, is to be asked for now. Remembers that it was.
+    /// Returns whether a lookup of `m` is due because of its queued messages, and records it if so.
     pub(super) fn ask(&mut self, m: Uuid, now: Time) -> bool {
         let Some(q) = self.queues.get_mut(&m) else { return false };
         let due = q.asked.is_none_or(|at| now.since(at) >= Self::ASK_EVERY);
@@ -72,7 +74,7 @@ impl Unresolved {
         due
     }
 
-    /// Whether `m`, who misses a multicast, is to be asked for now. Remembers that it was.
+    /// Returns whether a lookup of `m` is due because it missed a multicast, and records it if so.
     pub(super) fn ask_for_multicast(&mut self, m: Uuid, now: Time) -> bool {
         let due = self
             .asked_for_multicast
@@ -84,20 +86,20 @@ impl Unresolved {
         due
     }
 
-    /// What waits for `m`, in order.
+    /// Removes and returns the messages queued for `m`, in order.
     pub(super) fn release(&mut self, m: Uuid) -> Vec<Message> {
         self.asked_for_multicast.remove(&m);
         let queue = self.queues.remove(&m);
         queue.into_iter().flat_map(|q| q.messages).map(|(message, _)| message).collect()
     }
 
-    /// Drops what waits for `m`; returns how many messages.
+    /// Drops the messages queued for `m` and returns their number.
     pub(super) fn forget(&mut self, m: Uuid) -> usize {
         self.asked_for_multicast.remove(&m);
         self.queues.remove(&m).map_or(0, |q| q.messages.len())
     }
 
-    /// Drops queues that waited too long; returns how many messages.
+    /// Drops expired queues and returns the number of dropped messages.
     pub(super) fn expire(&mut self, now: Time) -> usize {
         let mut dropped = 0;
         self.queues.retain(|_, q| {
@@ -108,22 +110,22 @@ impl Unresolved {
         dropped
     }
 
-    /// Forgets when members outside the view were asked for.
+    /// Forgets the multicast lookup times of the members that `keep` rejects.
     pub(super) fn retain_asked(&mut self, keep: impl Fn(Uuid) -> bool) {
         self.asked_for_multicast.retain(|m, _| keep(*m));
     }
 
-    /// For whom messages wait.
+    /// Returns the members that have queued messages.
     pub(super) fn members(&self) -> Vec<Uuid> {
         self.queues.keys().copied().collect()
     }
 
-    /// How many messages wait.
+    /// Returns the total number of queued messages.
     pub(super) fn len(&self) -> usize {
         self.queues.values().map(|q| q.messages.len()).sum()
     }
 
-    /// Whether nothing waits.
+    /// Returns whether no message is queued.
     pub(super) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn at_the_limit_nothing_is_dropped_and_one_more_drops_the_oldest() {
+    fn full_unresolved_queue_evicts_oldest_message() {
         let mut u = Unresolved::default();
         for n in 0..Unresolved::MAX_MESSAGES as u32 {
             assert_eq!(u.queue(id(2), numbered(n), 10, Time::ZERO), 0);
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn one_message_of_any_size_may_wait() {
+    fn single_message_of_any_size_is_queued() {
         let mut u = Unresolved::default();
         assert_eq!(u.queue(id(2), numbered(0), 2 * Unresolved::MAX_BYTES, Time::ZERO), 0);
         assert_eq!(u.queue(id(2), numbered(1), 10, Time::ZERO), 1);
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_asked_for_once_per_two_seconds() {
+    fn address_lookups_are_rate_limited() {
         let mut u = Unresolved::default();
         u.queue(id(2), numbered(0), 10, Time::ZERO);
         assert!(u.ask(id(2), Time::ZERO));
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_dropped_after_a_minute() {
+    fn unresolved_queue_expires_after_a_minute() {
         let mut u = Unresolved::default();
         u.queue(id(2), numbered(0), 10, Time::ZERO);
         assert_eq!(u.expire(Time::ZERO + Duration::from_millis(59_999)), 0);
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_member_waited_for_longest_makes_room_for_another() {
+    fn oldest_queue_is_evicted_at_member_limit() {
         let mut u = Unresolved::default();
         for n in 0..Unresolved::MAX_MEMBERS as u64 {
             u.queue(id(n), numbered(0), 10, Time(n));

@@ -1,7 +1,7 @@
-//! The half of whoever asks: requests that are not answered, by number, each with a deadline.
+//! The client side of COUNTER, which tracks pending requests by id, each with a deadline.
 
 use super::payload::message;
-use super::table::REMEMBERED;
+use super::table::MAX_OUTCOMES;
 use super::{CounterAction, CounterCall, CounterFailure, DEADLINE, MAX_NAME};
 use crate::types::capabilities;
 use crate::wire::{CounterOperation, CounterOwner, CounterPayload, Encode};
@@ -12,19 +12,19 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// A request of this member to itself.
-pub(super) type OwnRequest = (CounterOwner, String, CounterOperation);
+/// A request to the local server.
+pub(super) type LocalRequest = (CounterOwner, String, CounterOperation);
 
-/// Requests that are not answered.
+/// The client state of one member.
 #[derive(Debug)]
-pub(super) struct Asking {
+pub(super) struct Client {
     timeout: Duration,
     last: i64,
     pending: BTreeMap<i64, Pending>,
-    to_self: Vec<OwnRequest>,
+    to_self: Vec<LocalRequest>,
     view: Option<Arc<View>>,
-    /// A JGroups member that has just become coordinator drops requests until it says that it is
-    /// ready: nothing is sent before, or until then.
+    /// While set, no request is sent. A new JGroups coordinator drops requests until it announces
+    /// that it is ready, so the client waits for the announcement or this deadline.
     not_before: Option<Time>,
     counters: Counters,
 }
@@ -32,7 +32,7 @@ pub(super) struct Asking {
 #[derive(Debug, Default)]
 struct Counters {
     asked: u64,
-    asked_again: u64,
+    resent: u64,
     timed_out: u64,
     unknown: u64,
     late: u64,
@@ -47,19 +47,19 @@ struct Pending {
     action: CounterAction,
     step: Step,
     until: Time,
-    /// Who was asked last, and when.
+    /// The coordinator to which the request was last sent, and when.
     asked: Option<(Uuid, Time)>,
-    /// A copy of the action may be on its way.
-    under_way: bool,
+    /// Whether a request for the action may be in flight.
+    in_flight: bool,
 }
 
-/// How far it is.
+/// The phase of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The action itself.
+    /// Performing the action.
     Act,
-    /// There was no such counter: it is made first, by a request of this number. The action keeps its own:
-    /// a copy of it that comes late, when somebody has made the counter, may have carried it out.
+    /// Creating the missing counter first, with this request id. The action keeps its own id,
+    /// because a delayed duplicate may execute it once another member has created the counter.
     Create(i64),
 }
 
@@ -77,11 +77,11 @@ impl Pending {
         }
     }
 
-    /// Carrying it out twice is the same as once.
-    fn is_harmless(&self) -> bool {
+    /// Returns whether executing the request twice is the same as executing it once.
+    fn is_idempotent(&self) -> bool {
         match (self.step, self.action) {
             (_, CounterAction::Get | CounterAction::AddAndGet(0)) => true,
-            (Step::Create(_), _) => !self.under_way,
+            (Step::Create(_), _) => !self.in_flight,
             (
                 Step::Act,
                 CounterAction::Set(_)
@@ -92,24 +92,25 @@ impl Pending {
         }
     }
 
-    /// Whether `coordinator` may be asked without the risk that it is done twice.
-    fn may_ask(&self, coordinator: Uuid) -> bool {
-        let remembers = |m| capabilities::counts(m);
+    /// Returns whether the request can be sent to `coordinator` without the risk of a double
+    /// execution.
+    fn may_send(&self, coordinator: Uuid) -> bool {
+        let deduplicates = |m| capabilities::counts(m);
         match self.asked {
             None => true,
             Some((before, _)) => {
-                self.is_harmless() || (remembers(before) && remembers(coordinator))
+                self.is_idempotent() || (deduplicates(before) && deduplicates(coordinator))
             }
         }
     }
 }
 
-/// How long a request may be unanswered before a coordinator that remembers is asked again.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Longer than a JGroups member takes to reconcile at most.
+/// The time without a response after which a request is resent to a coordinator that deduplicates.
+const RESEND_AFTER: Duration = Duration::from_secs(2);
+/// An upper bound on the time that a JGroups coordinator takes to reconcile.
 const RECONCILIATION: Duration = Duration::from_secs(11);
 
-impl Asking {
+impl Client {
     pub(super) fn new(timeout: Duration) -> Self {
         Self {
             timeout,
@@ -122,11 +123,11 @@ impl Asking {
         }
     }
 
-    pub(super) fn take_own(&mut self) -> Vec<OwnRequest> {
+    pub(super) fn take_loopback(&mut self) -> Vec<LocalRequest> {
         core::mem::take(&mut self.to_self)
     }
 
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         !self.pending.is_empty()
     }
 
@@ -146,8 +147,8 @@ impl Asking {
             Some(CounterFailure::NameTooLong { limit: MAX_NAME as u64 })
         } else if primary == Some(PrimaryStatus::No) {
             Some(CounterFailure::NotPrimary)
-        } else if self.last + 1 - oldest >= REMEMBERED as i64 {
-            Some(CounterFailure::TooMany { limit: REMEMBERED as u64 })
+        } else if self.last + 1 - oldest >= MAX_OUTCOMES as i64 {
+            Some(CounterFailure::TooMany { limit: MAX_OUTCOMES as u64 })
         } else {
             None
         };
@@ -164,14 +165,14 @@ impl Asking {
             step: Step::Act,
             until: cx.now + timeout.unwrap_or(self.timeout),
             asked: None,
-            under_way: false,
+            in_flight: false,
         };
         self.last += 1;
         self.pending.insert(self.last, pending);
         self.ask(self.last, cx);
     }
 
-    /// Asks the coordinator, if that is possible now.
+    /// Sends a request to the coordinator, if that is currently possible and safe.
     fn ask(&mut self, id: i64, cx: &mut Cx<'_>) {
         let Some(coordinator) = self.view.as_ref().map(|v| v.coordinator()) else { return };
         if self.not_before.is_some() {
@@ -179,14 +180,14 @@ impl Asking {
         }
         let local = cx.local();
         let Some(p) = self.pending.get_mut(&id) else { return };
-        if !p.may_ask(coordinator) {
+        if !p.may_send(coordinator) {
             return;
         }
         if p.asked.is_some() {
-            self.counters.asked_again += 1;
+            self.counters.resent += 1;
         }
         p.asked = Some((coordinator, cx.now));
-        p.under_way |= p.step == Step::Act;
+        p.in_flight |= p.step == Step::Act;
         let (name, ask) = (p.name.clone(), p.ask());
         let request = match p.step {
             Step::Act => id,
@@ -200,14 +201,14 @@ impl Asking {
         let payload = CounterPayload::Ask { owner: owner.clone(), name: name.clone(), ask };
         cx.send_down(message(coordinator, payload.to_bytes()));
         if ask == CounterOperation::Delete && !capabilities::counts(coordinator) {
-            // JGroups does not say that it has deleted something; but it answers what comes next.
+            // JGroups does not respond to a delete. The response to a subsequent read confirms it.
             let ask = CounterOperation::AddAndGet(0);
             let payload = CounterPayload::Ask { owner, name, ask };
             cx.send_down(message(coordinator, payload.to_bytes()));
         }
     }
 
-    fn ask_all(&mut self, cx: &mut Cx<'_>) {
+    fn send_all(&mut self, cx: &mut Cx<'_>) {
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
             self.ask(id, cx);
@@ -222,57 +223,59 @@ impl Asking {
         }
         self.not_before = None;
         let lost = |p: &Pending| match p.asked {
-            Some((asked, _)) if !p.may_ask(coordinator) => Some(CounterFailure::Unknown { asked }),
+            Some((asked, _)) if !p.may_send(coordinator) => Some(CounterFailure::Unknown { asked }),
             Some(_) | None => None,
         };
         self.end_where(lost, cx);
         if capabilities::counts(coordinator) {
-            // Unless there was none before, it says when it is ready.
+            // A successor announces when it is ready. The first coordinator makes no such
+            // announcement.
             if before.is_none() {
-                self.ask_all(cx);
+                self.send_all(cx);
             }
             return;
         }
-        // Where it was the coordinator of its part already, it does not reconcile.
-        let led = view.subgroups.iter().any(|s| s.coordinator() == coordinator);
-        if before.is_some() && !led {
+        // A JGroups member that already coordinated its partition does not reconcile.
+        let was_coordinator = view.subgroups.iter().any(|s| s.coordinator() == coordinator);
+        if before.is_some() && !was_coordinator {
             self.not_before = Some(cx.now + RECONCILIATION);
         }
-        self.ask_all(cx);
+        self.send_all(cx);
     }
 
-    /// The coordinator is ready, and has dropped what came before.
+    /// Resends the pending requests, because the coordinator is now ready and has dropped earlier
+    /// ones.
     pub(super) fn resend(&mut self, from: Uuid, cx: &mut Cx<'_>) {
         if self.view.as_ref().map(|v| v.coordinator()) == Some(from) {
             self.not_before = None;
-            self.ask_all(cx);
+            self.send_all(cx);
         }
     }
 
-    /// Asks again what has been unanswered for long.
-    pub(super) fn again(&mut self, cx: &mut Cx<'_>) {
+    /// Resends the requests whose response is overdue.
+    pub(super) fn retry(&mut self, cx: &mut Cx<'_>) {
         if self.not_before.is_some_and(|at| at <= cx.now) {
             self.not_before = None;
-            return self.ask_all(cx);
+            return self.send_all(cx);
         }
         let Some(coordinator) = self.view.as_ref().map(|v| v.coordinator()) else { return };
         if !capabilities::counts(coordinator) {
             return;
         }
-        let due = |p: &Pending| p.asked.is_none_or(|(_, at)| at + PATIENCE <= cx.now);
+        let due = |p: &Pending| p.asked.is_none_or(|(_, at)| at + RESEND_AFTER <= cx.now);
         let ids: Vec<i64> = self.pending.iter().filter(|(_, p)| due(p)).map(|(i, _)| *i).collect();
         for id in ids {
             self.ask(id, cx);
         }
     }
 
-    /// The coordinator has answered.
+    /// Handles a response from the coordinator.
     pub(super) fn answered(&mut self, answer: CounterPayload, cx: &mut Cx<'_>) {
         let (owner, result) = match answer {
             CounterPayload::Value { owner, value, .. } => (owner, Ok(value)),
             CounterPayload::Failed { owner, error } => (owner, Err(error.unwrap_or_default())),
             CounterPayload::FunctionResult { owner } => {
-                (owner, Err("a function was answered that was not asked for".into()))
+                (owner, Err("received an unexpected function result".into()))
             }
             CounterPayload::Ask { .. }
             | CounterPayload::Update(_)
@@ -280,23 +283,23 @@ impl Asking {
             | CounterPayload::ResendPending
             | CounterPayload::ReconcileResponse(_) => return,
         };
-        let ours = owner.member.and_then(|m| m.uuid()) == Some(cx.local());
-        let found = self.call_of(owner.request).filter(|_| ours);
+        let is_own = owner.member.and_then(|m| m.uuid()) == Some(cx.local());
+        let found = self.operation_of(owner.request).filter(|_| is_own);
         let Some((id, p)) = found.and_then(|id| Some((id, self.pending.get(&id)?))) else {
             self.counters.late += 1;
             return;
         };
-        let is_made = p.step == Step::Create(owner.request);
+        let is_creation = p.step == Step::Create(owner.request);
         let missing = matches!(&result, Err(why) if *why == not_found(&p.name));
         match (result, p.action) {
-            (Ok(_), _) if is_made => self.go_on(id, Step::Act, cx),
+            (Ok(_), _) if is_creation => self.enter_step(id, Step::Act, cx),
             (Err(_), CounterAction::Delete) if missing => self.end_with(id, Ok(0), cx),
             (Err(_), _) if missing => match p.step {
                 Step::Act => {
                     self.last += 1;
-                    self.go_on(id, Step::Create(self.last), cx);
+                    self.enter_step(id, Step::Create(self.last), cx);
                 }
-                // Another copy of the action, or of this, has found none either.
+                // A duplicate of the action or of the creation also found no counter.
                 Step::Create(_) => {}
             },
             (result, _) => {
@@ -306,22 +309,22 @@ impl Asking {
         }
     }
 
-    /// The call that made a request of this number.
-    fn call_of(&self, request: i64) -> Option<i64> {
+    /// Returns the id of the pending operation that sent request `request`.
+    fn operation_of(&self, request: i64) -> Option<i64> {
         if self.pending.contains_key(&request) {
             return Some(request);
         }
-        let made_for = |(_, p): &(&i64, &Pending)| p.step == Step::Create(request);
-        self.pending.iter().find(made_for).map(|(id, _)| *id)
+        let is_creation_of = |(_, p): &(&i64, &Pending)| p.step == Step::Create(request);
+        self.pending.iter().find(is_creation_of).map(|(id, _)| *id)
     }
 
-    fn go_on(&mut self, id: i64, step: Step, cx: &mut Cx<'_>) {
+    fn enter_step(&mut self, id: i64, step: Step, cx: &mut Cx<'_>) {
         if let Some(p) = self.pending.get_mut(&id) {
             p.step = step;
-            // One that remembers may have been sent further copies.
+            // A deduplicating coordinator may have been sent duplicates that are still in flight.
             if p.asked.is_some_and(|(m, _)| !capabilities::counts(m)) {
                 p.asked = None;
-                p.under_way = false;
+                p.in_flight = false;
             }
         }
         self.ask(id, cx);
@@ -333,10 +336,10 @@ impl Asking {
         }
     }
 
-    /// The view is not the primary one.
-    pub(super) fn outside(&mut self, cx: &mut Cx<'_>) {
+    /// Fails all pending operations because the view is not primary.
+    pub(super) fn fail_not_primary(&mut self, cx: &mut Cx<'_>) {
         let why = |p: &Pending| match p.asked {
-            Some((asked, _)) if !p.is_harmless() => Some(CounterFailure::Unknown { asked }),
+            Some((asked, _)) if !p.is_idempotent() => Some(CounterFailure::Unknown { asked }),
             Some(_) | None => Some(CounterFailure::NotPrimary),
         };
         self.end_where(why, cx);
@@ -395,14 +398,14 @@ impl Asking {
         let c = &self.counters;
         out("requests", c.asked);
         out("requests_pending", self.pending.len() as u64);
-        out("requests_repeated", c.asked_again);
+        out("requests_repeated", c.resent);
         out("requests_timed_out", c.timed_out);
         out("requests_unknown", c.unknown);
         out("answers_late", c.late);
     }
 }
 
-/// What JGroups says when there is no such counter.
+/// Returns JGroups' error message for a missing counter.
 pub(super) fn not_found(name: &str) -> String {
     alloc::format!("counter \"{name}\" not found")
 }

@@ -1,17 +1,19 @@
-//! COUNTER: counters that all members of a group share (JGroups `COUNTER`, WIRE §23).
+//! COUNTER: distributed counters (JGroups `COUNTER`).
 //!
-//! The coordinator of the view has the counters. Members ask it ([`client`]); it carries requests out
-//! one by one, tells its backups, and answers when they have said that they have it ([`server`]): what
-//! was answered survives the coordinator. A new coordinator first puts together what the members have,
-//! then has them ask again what was not answered; backups know which requests were carried out, so
-//! none is carried out twice. In a group with PRIMARY every member is a backup, and requests are carried
-//! out in the primary view only.
+//! The view's coordinator owns the counters, and members send it their requests ([`client`]). It
+//! executes them one at a time, replicates the changes to its backups, and responds once the
+//! backups have acknowledged them ([`server`]). A change that got a response therefore survives the
+//! coordinator.
 //!
-//! Between members of this toolkit the backups acknowledge, and remember requests, in a form of our
-//! own ([`payload`]). JGroups members do neither. As a backup such a member is asked to reconcile, whose
-//! answer says that it has everything before; as a coordinator it may carry out twice what it is asked
-//! twice, so it is asked once: a change that a former coordinator may have carried out is not known to
-//! have happened ([`CounterFailure::Unknown`]).
+//! A new coordinator first merges the members' tables, then asks the members to resend their
+//! pending requests. Backups record which requests were executed, so none is executed twice. With
+//! PRIMARY, every member is a backup, and requests are executed only in the primary view.
+//!
+//! Acknowledgements and request deduplication are an rgroups extension ([`payload`]); JGroups
+//! members do neither. A JGroups backup is sent a reconciliation request, whose response implies
+//! that it has all earlier updates. A JGroups coordinator may execute a duplicate request twice, so
+//! it is sent each change only once. If a former coordinator may have executed such a change, its
+//! outcome is [`CounterFailure::Unknown`].
 
 mod client;
 mod payload;
@@ -20,9 +22,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use self::client::Asking;
-use self::payload::{OwnPayload, Step};
-use self::server::Serving;
+use self::client::Client;
+use self::payload::{ExtensionPayload, Step};
+use self::server::Server;
 use crate::services::lock::LockPayload;
 use crate::wire::{CounterPayload, Decode, ProtId};
 use crate::{
@@ -35,31 +37,30 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 crate::attributes! {
-    /// Counters that all members share (JGroups `COUNTER`).
+    /// Settings of COUNTER, which provides distributed counters (JGroups `COUNTER`).
     pub struct CounterConfig for "COUNTER" {
-        /// How many members, in the order of the view, have a copy of the coordinator's counters.
-        /// Default 1. A change is answered when they all have it. In a group with PRIMARY all members
-        /// have one, whatever is set here.
+        /// The number of members, in view order, that replicate the coordinator's counters. A
+        /// change completes when all of them have it. With PRIMARY, all members are backups
+        /// regardless of this setting. Default 1.
         num_backups: u32 = 1,
-        /// How long a new coordinator waits for what JGroups members have, which may be without
-        /// COUNTER. Default 10 s. Members of this toolkit are waited for as long as they are in the
-        /// view.
+        /// How long a new coordinator waits for the counters of JGroups members, which may not run
+        /// COUNTER. It waits for rgroups members as long as they are in the view. Default 10 s.
         reconciliation_timeout: Duration = Duration::from_secs(10),
-        /// How long a request may take that says nothing about it. Default 60 s.
+        /// The timeout of an operation that does not specify one. Default 60 s.
         timeout: Duration = Duration::from_secs(60),
-        /// Accepted, without effect: requests leave at the end of a turn.
+        /// Accepted but has no effect, because requests are always sent at the end of a turn.
         bypass_bundling: bool = false,
     }
 }
 
-/// Something asked of a counter.
+/// An operation on a counter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CounterCall {
-    /// Which counter.
+    /// The name of the counter.
     pub name: String,
-    /// What it is when there is none yet.
+    /// The initial value, used if the counter does not exist yet.
     pub initial: i64,
-    /// What is to be done.
+    /// The action to perform.
     pub action: CounterAction,
 }
 
@@ -80,153 +81,155 @@ impl From<SendRefusal> for CounterFailure {
     }
 }
 
-/// What can be done with a counter.
+/// An action on a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CounterAction {
-    /// Its value.
+    /// Returns the value.
     Get,
-    /// It has this value.
+    /// Sets the value.
     Set(i64),
-    /// It grows by this, around at the ends of 64 bits; what it is then.
+    /// Adds to the value, wrapping at 64 bits, and returns the new value.
     AddAndGet(i64),
-    /// It has the value `update` if it has the value `expected`; what it was before.
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value.
     CompareAndSwap {
-        /// What it must be.
+        /// The value that the counter must have.
         expected: i64,
-        /// What it becomes.
+        /// The new value.
         update: i64,
     },
-    /// There is no such counter any more.
+    /// Deletes the counter.
     Delete,
 }
 
-/// Why something was not done with a counter.
+/// The reason why a counter operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CounterFailure {
-    /// The stack has no COUNTER. Nothing was done.
+    /// The stack has no COUNTER. The operation was not executed.
     NotInStack,
-    /// The channel is closed. What was on its way may be done.
+    /// The channel is closed. A request in flight may still be executed.
     Closed,
-    /// The view is not the primary one. Nothing was done.
+    /// The view is not primary. The operation was not executed.
     NotPrimary,
-    /// No answer in time.
+    /// No response arrived before the timeout.
     TimedOut {
-        /// Who was asked, and may do it; `None`: nobody.
+        /// The coordinator that was sent the request and may still execute it, or `None` if the
+        /// request was not sent.
         asked: Option<Uuid>,
     },
-    /// Who was asked has gone, and nobody knows whether it did it.
+    /// The coordinator became unavailable, and it is unknown whether it executed the request.
     Unknown {
-        /// Who was asked.
+        /// The coordinator that was sent the request.
         asked: Uuid,
     },
-    /// The coordinator said no.
+    /// The coordinator refused the request.
     Refused {
-        /// Why, in its words.
+        /// The coordinator's error message.
         why: String,
     },
-    /// So many requests of this member are unanswered. Nothing was done.
+    /// This member has too many pending requests. The operation was not executed.
     TooMany {
         /// The limit.
         limit: u64,
     },
-    /// The name is too long. Nothing was done.
+    /// The name is too long. The operation was not executed.
     NameTooLong {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// The caller gave it up.
+    /// The caller cancelled the operation.
     Withdrawn,
 }
 
-/// Deadlines of requests.
+/// The earliest deadline of a pending request.
 const DEADLINE: TimerKey = TimerKey(0);
-/// What is not answered is asked again.
-const AGAIN: TimerKey = TimerKey(1);
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// Retransmits messages that have no response yet.
+const RETRY: TimerKey = TimerKey(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest name.
+/// Maximum length of a name, in bytes.
 pub const MAX_NAME: usize = 32_768;
 
-/// The protocol. See the module documentation.
+/// The COUNTER protocol. See the module documentation.
 #[derive(Debug)]
 pub struct Counter {
-    asking: Asking,
-    serving: Serving,
+    client: Client,
+    server: Server,
     unreadable: u64,
 }
 
 impl Counter {
-    /// With these settings.
+    /// Creates the protocol with the given settings.
     #[must_use]
     pub fn new(config: CounterConfig) -> Self {
-        Self { asking: Asking::new(config.timeout), serving: Serving::new(config), unreadable: 0 }
+        Self { client: Client::new(config.timeout), server: Server::new(config), unreadable: 0 }
     }
 
     fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
-        self.asking.install(view, cx);
-        self.serving.install(view, cx);
-        // A view that was held back may be primary already.
+        self.client.install(view, cx);
+        self.server.install(view, cx);
+        // A view that was held during a state transfer may already be primary.
         if cx.group().is_primary(cx.now) {
-            self.serving.primacy_changed(cx);
+            self.server.primary_status_changed(cx);
         }
-        self.settle_own(cx);
+        self.process_loopback(cx);
     }
 
-    /// What this member asks itself, and answers.
-    fn settle_own(&mut self, cx: &mut Cx<'_>) {
+    /// Exchanges the messages between the local client and the local server, then updates the
+    /// timers.
+    fn process_loopback(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         loop {
-            if self.serving.take_resend() {
-                self.asking.resend(local, cx);
+            if self.server.take_resend() {
+                self.client.resend(local, cx);
             }
-            let (asked, answered) = (self.asking.take_own(), self.serving.take_own());
-            if asked.is_empty() && answered.is_empty() {
+            let (requests, responses) = (self.client.take_loopback(), self.server.take_loopback());
+            if requests.is_empty() && responses.is_empty() {
                 break;
             }
-            for (owner, name, ask) in asked {
-                self.serving.request(local, owner, name, ask, cx);
+            for (owner, name, ask) in requests {
+                self.server.request(local, owner, name, ask, cx);
             }
-            for answer in answered {
-                self.asking.answered(answer, cx);
+            for answer in responses {
+                self.client.answered(answer, cx);
             }
         }
-        self.asking.rearm(cx);
-        if cx.armed(AGAIN).is_none() && (self.serving.waits() || self.asking.waits()) {
-            cx.arm(AGAIN, cx.now + AGAIN_AFTER);
+        self.client.rearm(cx);
+        if cx.armed(RETRY).is_none() && (self.server.is_waiting() || self.client.is_waiting()) {
+            cx.arm(RETRY, cx.now + RETRY_INTERVAL);
         }
     }
 
-    fn take(&mut self, from: Uuid, bytes: &bytes::Bytes, cx: &mut Cx<'_>) {
-        if OwnPayload::is_ours(bytes) {
-            match OwnPayload::from_bytes(bytes.clone()) {
-                Ok(payload) => self.serving.step(from, payload, cx),
-                Err(_) => self.drop_garbage(from, cx),
+    fn dispatch(&mut self, from: Uuid, bytes: &bytes::Bytes, cx: &mut Cx<'_>) {
+        if ExtensionPayload::is_ours(bytes) {
+            match ExtensionPayload::from_bytes(bytes.clone()) {
+                Ok(payload) => self.server.step(from, payload, cx),
+                Err(_) => self.drop_malformed(from, cx),
             }
             return;
         }
         match CounterPayload::from_bytes(bytes.clone()) {
             Ok(CounterPayload::Ask { owner, name, ask }) => {
-                self.serving.request(from, owner, name, ask, cx);
+                self.server.request(from, owner, name, ask, cx);
             }
-            Ok(CounterPayload::Update(c)) => self.serving.update(from, &c, cx),
-            Ok(CounterPayload::Reconcile(list)) => self.serving.reconcile(from, &list, cx),
-            Ok(CounterPayload::ReconcileResponse(list)) => self.serving.newer(from, list, cx),
-            Ok(CounterPayload::ResendPending) => self.asking.resend(from, cx),
+            Ok(CounterPayload::Update(c)) => self.server.update(from, &c, cx),
+            Ok(CounterPayload::Reconcile(list)) => self.server.reconcile(from, &list, cx),
+            Ok(CounterPayload::ReconcileResponse(list)) => self.server.newer(from, list, cx),
+            Ok(CounterPayload::ResendPending) => self.client.resend(from, cx),
             Ok(
                 answer @ (CounterPayload::Value { .. }
                 | CounterPayload::Failed { .. }
                 | CounterPayload::FunctionResult { .. }),
             ) => {
                 if Some(from) == cx.group().coordinator() {
-                    self.asking.answered(answer, cx);
+                    self.client.answered(answer, cx);
                 }
             }
-            Err(_) => self.drop_garbage(from, cx),
+            Err(_) => self.drop_malformed(from, cx),
         }
     }
 
-    fn drop_garbage(&mut self, from: Uuid, cx: &mut Cx<'_>) {
+    fn drop_malformed(&mut self, from: Uuid, cx: &mut Cx<'_>) {
         self.unreadable += 1;
         cx.drop_from_peer(DropReason::Malformed, Some(from));
     }
@@ -245,8 +248,8 @@ impl Protocol for Counter {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.asking.close(cx);
-        self.serving.close();
+        self.client.close(cx);
+        self.server.close();
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -265,24 +268,24 @@ impl Protocol for Counter {
             return;
         }
         for bytes in &taken {
-            self.take(from, bytes, cx);
+            self.dispatch(from, bytes, cx);
         }
-        self.serving.acknowledge(cx);
-        self.settle_own(cx);
+        self.server.acknowledge(cx);
+        self.process_loopback(cx);
     }
 
     fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
         match (operation.op, operation.body.get()) {
-            (Some(op), Some(call)) => self.asking.call(op, operation.timeout, call, cx),
+            (Some(op), Some(call)) => self.client.call(op, operation.timeout, call, cx),
             (op, _) => cx.reject(op, SERVICE),
         }
-        self.settle_own(cx);
+        self.process_loopback(cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. }))
-                if self.asking.withdraw(*op, cx) =>
+                if self.client.withdraw(*op, cx) =>
             {
                 return Flow::Stop;
             }
@@ -290,14 +293,14 @@ impl Protocol for Counter {
                 Dir::Down,
                 Event::Membership(MembershipEvent::Closing)
                 | Event::Membership(MembershipEvent::Disconnect),
-            ) => self.asking.close(cx),
+            ) => self.client.close(cx),
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Up, Event::Membership(MembershipEvent::Primary(primary_status))) => {
                 if *primary_status == PrimaryStatus::No {
-                    self.asking.outside(cx);
+                    self.client.fail_not_primary(cx);
                 }
-                self.serving.primacy_changed(cx);
-                self.settle_own(cx);
+                self.server.primary_status_changed(cx);
+                self.process_loopback(cx);
             }
             _ => {}
         }
@@ -306,24 +309,24 @@ impl Protocol for Counter {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            AGAIN => {
-                self.serving.again(cx);
-                self.asking.again(cx);
+            RETRY => {
+                self.server.retry(cx);
+                self.client.retry(cx);
             }
-            _ => self.asking.expire(cx),
+            _ => self.client.expire(cx),
         }
-        self.settle_own(cx);
+        self.process_loopback(cx);
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
-        self.asking.inspect(out);
-        self.serving.inspect(out);
+        self.client.inspect(out);
+        self.server.inspect(out);
         out("unreadable", self.unreadable);
     }
 }
 
 impl Step {
-    /// Whether it says something to a coordinator.
+    /// Returns whether the message is addressed to a coordinator.
     fn is_for_coordinator(&self) -> bool {
         match self {
             Step::Have(_) | Step::Acked(_) => true,

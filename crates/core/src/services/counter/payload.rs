@@ -1,51 +1,52 @@
-//! What members of this toolkit tell each other about counters beyond what JGroups does: payloads
-//! under the header of COUNTER whose first byte is 3, which JGroups never sends
-//! (docs/reference/wire-extensions.md). They go to members of the capability only.
+//! The rgroups extension of COUNTER, for acknowledged backups (docs/reference/wire-extensions.md).
+//!
+//! Its payloads use COUNTER's header and start with the byte 3, which JGroups never sends. They are
+//! sent only to members with the COUNTER capability.
 
 use super::table::{Change, Table};
 use crate::wire::{Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, Writer};
 use crate::{Uuid, ViewId, wire};
 use bytes::Bytes;
 
-/// The first byte.
-const OURS: u8 = 3;
+/// The first byte of every extension payload.
+const TAG: u8 = 3;
 
-/// What is said.
+/// A protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// From a new coordinator: what do you have?
+    /// From a new coordinator: requests the member's snapshot.
     Ask,
-    /// To a new coordinator: this.
-    Have(Copy),
-    /// From the coordinator to a backup: this is all there is, as of change `seq`.
-    All { seq: u64, copy: Copy },
+    /// To a new coordinator: the member's snapshot.
+    Have(Snapshot),
+    /// From the coordinator to a backup: the full snapshot as of change `seq`.
+    All { seq: u64, snapshot: Snapshot },
     /// From the coordinator to a backup: the next change.
     Next { seq: u64, change: Change },
-    /// From a backup: I have all up to this change.
+    /// From a backup: acknowledges all changes up to this seqno.
     Acked(u64),
 }
 
-/// A table, and how it came here.
+/// A counter table and its provenance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Copy {
-    /// It is, or was, that of a coordinator that had all there was.
-    pub(super) whole: bool,
-    /// The number of the view in which it was changed last.
+pub(super) struct Snapshot {
+    /// Whether the table derives from a coordinator that had the complete state.
+    pub(super) complete: bool,
+    /// The number of the view in which the table last changed.
     pub(super) stamp: u64,
     pub(super) table: Table,
 }
 
-/// A step in a view. In another one it means nothing.
+/// A protocol message and the only view in which it is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct OwnPayload {
+pub(super) struct ExtensionPayload {
     pub(super) view: ViewId,
     pub(super) step: Step,
 }
 
-impl OwnPayload {
-    /// Whether a payload is one of ours, or JGroups'.
+impl ExtensionPayload {
+    /// Returns whether a payload belongs to the extension rather than to JGroups' format.
     pub(super) fn is_ours(bytes: &Bytes) -> bool {
-        bytes.first() == Some(&OURS)
+        bytes.first() == Some(&TAG)
     }
 
     pub(super) fn message(&self, to: Uuid) -> wire::Message {
@@ -53,8 +54,8 @@ impl OwnPayload {
     }
 }
 
-/// A message of COUNTER. It does not wait for credit: what is on its way is bounded by the requests
-/// that members may have, and it is consumed where it arrives.
+/// Builds a COUNTER message. It is exempt from flow control, because the request limit bounds the
+/// messages in flight and the receiver consumes them on arrival.
 pub(super) fn message(to: Uuid, payload: Bytes) -> wire::Message {
     wire::Message::unicast(to, Body::bytes(payload))
         .into_control()
@@ -64,14 +65,14 @@ pub(super) fn message(to: Uuid, payload: Bytes) -> wire::Message {
 /// | bytes | field |
 /// |-------|-------|
 /// | 1 | 3 |
-/// | 1 | 1 ask, 2 have, 3 all, 4 next, 5 acknowledged |
+/// | 1 | step: 1 ask, 2 have, 3 all, 4 next, 5 acknowledged |
 /// | 24 | the view: creator, u64 number |
-/// | … | 2: copy; 3: u64 number of the change, copy; 4: u64, change; 5: u64 |
+/// | … | 2: snapshot; 3: u64 seqno of the last change, snapshot; 4: u64 seqno, change; 5: u64 seqno |
 ///
-/// A copy: u8 whole, u64 stamp, table.
-impl Encode for OwnPayload {
+/// A snapshot is u8 complete, u64 stamp, table.
+impl Encode for ExtensionPayload {
     fn encode(&self, w: &mut impl Writer) {
-        w.u8(OURS);
+        w.u8(TAG);
         w.u8(match &self.step {
             Step::Ask => 1,
             Step::Have(_) => 2,
@@ -83,10 +84,10 @@ impl Encode for OwnPayload {
         w.u64(self.view.id);
         match &self.step {
             Step::Ask => {}
-            Step::Have(copy) => copy.encode(w),
-            Step::All { seq, copy } => {
+            Step::Have(snapshot) => snapshot.encode(w),
+            Step::All { seq, snapshot } => {
                 w.u64(*seq);
-                copy.encode(w);
+                snapshot.encode(w);
             }
             Step::Next { seq, change } => {
                 w.u64(*seq);
@@ -97,37 +98,41 @@ impl Encode for OwnPayload {
     }
 }
 
-impl Decode for OwnPayload {
+impl Decode for ExtensionPayload {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let kind = r.u8("payload of COUNTER")?;
-        if kind != OURS {
-            return Err(r.error("payload of COUNTER", DecodeErrorKind::BadTag(u32::from(kind))));
+        let kind = r.u8("COUNTER payload")?;
+        if kind != TAG {
+            return Err(r.error("COUNTER payload", DecodeErrorKind::BadTag(u32::from(kind))));
         }
         let step = r.u8("step")?;
         let creator = Uuid::decode(r)?;
         let view = ViewId { creator, id: r.u64("view")? };
         let step = match step {
             1 => Step::Ask,
-            2 => Step::Have(Copy::decode(r)?),
-            3 => Step::All { seq: r.u64("change")?, copy: Copy::decode(r)? },
+            2 => Step::Have(Snapshot::decode(r)?),
+            3 => Step::All { seq: r.u64("change")?, snapshot: Snapshot::decode(r)? },
             4 => Step::Next { seq: r.u64("change")?, change: Change::decode(r)? },
             5 => Step::Acked(r.u64("change")?),
             n => return Err(r.error("step", DecodeErrorKind::BadTag(u32::from(n)))),
         };
-        Ok(OwnPayload { view, step })
+        Ok(ExtensionPayload { view, step })
     }
 }
 
-impl Encode for Copy {
+impl Encode for Snapshot {
     fn encode(&self, w: &mut impl Writer) {
-        w.bool(self.whole);
+        w.bool(self.complete);
         w.u64(self.stamp);
         self.table.encode(w);
     }
 }
 
-impl Decode for Copy {
+impl Decode for Snapshot {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        Ok(Copy { whole: r.bool("whole")?, stamp: r.u64("stamp")?, table: Table::decode(r)? })
+        Ok(Snapshot {
+            complete: r.bool("complete")?,
+            stamp: r.u64("stamp")?,
+            table: Table::decode(r)?,
+        })
     }
 }

@@ -1,8 +1,8 @@
-//! The half of the coordinator and its backups.
+//! The server side of COUNTER: the coordinator and its backups.
 
 use super::CounterConfig;
 use super::client::not_found;
-use super::payload::{Copy, OwnPayload, Step, message};
+use super::payload::{ExtensionPayload, Snapshot, Step, message};
 use super::table::{Change, Outcome, State};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
@@ -14,32 +14,34 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// Requests that wait for the coordinator to be ready. More are dropped; who asked asks again.
-const MOST_HELD: usize = 4_096;
-/// Steps of a view that is not installed here yet. What is dropped beyond is said again.
-const MOST_EARLY: usize = 256;
+/// Maximum number of requests held until the coordinator is ready. Further requests are dropped,
+/// and their clients resend them.
+const MAX_HELD: usize = 4_096;
+/// Maximum number of buffered messages for views that are not installed yet. Further messages are
+/// dropped and later retransmitted.
+const MAX_EARLY: usize = 256;
 
-/// What a member has, and what it is to the others.
+/// A member's counter table and its role in replication.
 #[derive(Debug)]
-pub(super) struct Serving {
+pub(super) struct Server {
     config: CounterConfig,
-    copy: Copy,
+    snapshot: Snapshot,
     view: Option<Arc<View>>,
     role: Role,
-    /// Requests that wait.
+    /// Requests held until the coordinator is ready.
     held: VecDeque<(Uuid, CounterOwner, String, CounterOperation)>,
-    /// Steps of views to come.
-    early: Vec<(Uuid, OwnPayload)>,
-    own_answers: Vec<CounterPayload>,
-    /// This member is to ask itself what is not answered.
-    own_resend: bool,
+    /// Messages for views that are not installed yet.
+    early: Vec<(Uuid, ExtensionPayload)>,
+    local_responses: Vec<CounterPayload>,
+    /// Whether the local client must resend its pending requests.
+    local_resend: bool,
     counters: Counters,
 }
 
 #[derive(Debug, Default)]
 struct Counters {
-    carried_out: u64,
-    answered_again: u64,
+    executed: u64,
+    duplicates: u64,
     dropped: u64,
     gathered: u64,
     backups_silent: u64,
@@ -47,21 +49,21 @@ struct Counters {
 
 #[derive(Debug)]
 enum Role {
-    /// Somebody else is the coordinator. This member has its changes up to here.
+    /// Another member is the coordinator. `applied` is the seqno of its last change applied here.
     Backup { applied: Option<u64>, owes_ack: bool },
-    /// This member is it, and waits for what these have.
-    Gathering { ours: Vec<Uuid>, java: Vec<Uuid>, java_until: Time, parts: Vec<Copy> },
-    /// This member is it.
+    /// This member is the coordinator and waits for the tables of the listed members.
+    Gathering { rgroups: Vec<Uuid>, java: Vec<Uuid>, java_until: Time, snapshots: Vec<Snapshot> },
+    /// This member is the coordinator and serves requests.
     Serving(Coordinator),
 }
 
 #[derive(Debug, Default)]
 struct Coordinator {
-    /// The number of the last change.
+    /// The seqno of the last change.
     seq: u64,
     backups: BTreeMap<Uuid, Backup>,
-    /// What is to be said when the backups have everything up to a change.
-    answers: VecDeque<(u64, Uuid, CounterPayload)>,
+    /// Responses, each held until the backups have acknowledged the given seqno.
+    responses: VecDeque<(u64, Uuid, CounterPayload)>,
 }
 
 #[derive(Debug)]
@@ -72,14 +74,15 @@ struct Backup {
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    /// It acknowledges.
-    Ours,
-    /// It was asked to reconcile when it had been told everything up to this change.
+    /// An rgroups backup, which acknowledges changes.
+    Rgroups,
+    /// A JGroups backup. `asked` is the seqno and time of its pending reconciliation request.
     Java { asked: Option<(u64, Time)>, silent: bool },
 }
 
 impl Coordinator {
-    /// Everybody who has a copy has everything up to here.
+    /// Returns the highest seqno that all backups have acknowledged, ignoring silent JGroups
+    /// backups.
     fn safe(&self) -> u64 {
         let silent = |b: &&Backup| matches!(b.kind, Kind::Java { silent: true, .. });
         let acked = self.backups.values().filter(|b| !silent(b)).map(|b| b.acked);
@@ -87,36 +90,36 @@ impl Coordinator {
     }
 }
 
-impl Serving {
+impl Server {
     pub(super) fn new(config: CounterConfig) -> Self {
         Self {
             config,
-            copy: Copy::default(),
+            snapshot: Snapshot::default(),
             view: None,
             role: Role::Backup { applied: None, owes_ack: false },
             held: VecDeque::new(),
             early: Vec::new(),
-            own_answers: Vec::new(),
-            own_resend: false,
+            local_responses: Vec::new(),
+            local_resend: false,
             counters: Counters::default(),
         }
     }
 
-    pub(super) fn take_own(&mut self) -> Vec<CounterPayload> {
-        core::mem::take(&mut self.own_answers)
+    pub(super) fn take_loopback(&mut self) -> Vec<CounterPayload> {
+        core::mem::take(&mut self.local_responses)
     }
 
-    /// Whether this member is to ask itself what is not answered.
+    /// Returns and clears the flag that tells the local client to resend its pending requests.
     pub(super) fn take_resend(&mut self) -> bool {
-        core::mem::take(&mut self.own_resend)
+        core::mem::take(&mut self.local_resend)
     }
 
-    /// Whether something is to be said again if it stays unanswered.
-    pub(super) fn waits(&self) -> bool {
+    /// Returns whether the retry timer is needed.
+    pub(super) fn is_waiting(&self) -> bool {
         match &self.role {
             Role::Backup { .. } => false,
-            Role::Gathering { ours, java, .. } => !ours.is_empty() || !java.is_empty(),
-            Role::Serving(c) => c.safe() < c.seq || !c.answers.is_empty(),
+            Role::Gathering { rgroups, java, .. } => !rgroups.is_empty() || !java.is_empty(),
+            Role::Serving(c) => c.safe() < c.seq || !c.responses.is_empty(),
         }
     }
 
@@ -124,9 +127,9 @@ impl Serving {
         self.view.as_ref().map(|v| v.id)
     }
 
-    fn say(&self, to: Uuid, step: Step, cx: &mut Cx<'_>) {
+    fn send(&self, to: Uuid, step: Step, cx: &mut Cx<'_>) {
         if let Some(view) = self.id() {
-            cx.send_down(OwnPayload { view, step }.message(to));
+            cx.send_down(ExtensionPayload { view, step }.message(to));
         }
     }
 
@@ -135,11 +138,11 @@ impl Serving {
         self.view = Some(Arc::clone(view));
         let local = cx.local();
         if first && view.members.len() == 1 {
-            self.copy.whole = true;
+            self.snapshot.complete = true;
         }
-        self.copy.table.prune(|m| view.contains(m));
-        // Who is led by JGroups goes by its rules.
-        self.copy.whole |= !capabilities::is_rgroups(view.coordinator());
+        self.snapshot.table.prune(|m| view.contains(m));
+        // Under a JGroups coordinator, JGroups' rules apply, and every table counts as complete.
+        self.snapshot.complete |= !capabilities::is_rgroups(view.coordinator());
         if view.coordinator() != local {
             self.role = Role::Backup { applied: None, owes_ack: false };
             self.held.clear();
@@ -158,59 +161,63 @@ impl Serving {
         self.acknowledge(cx);
     }
 
-    /// A coordinator begins with what the others have.
+    /// Starts collecting the other members' tables, as a new coordinator.
     fn gather(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         let local = cx.local();
         let others = || view.members.iter().copied().filter(|m| *m != local);
-        let ours: Vec<Uuid> = others().filter(|m| capabilities::counts(*m)).collect();
+        let rgroups: Vec<Uuid> = others().filter(|m| capabilities::counts(*m)).collect();
         let java: Vec<Uuid> = others().filter(|m| !capabilities::is_rgroups(*m)).collect();
         let java_until = cx.now + self.config.reconciliation_timeout;
         self.counters.gathered += 1;
-        self.role = Role::Gathering { ours, java, java_until, parts: Vec::new() };
-        self.ask_for_copies(cx);
+        self.role = Role::Gathering { rgroups, java, java_until, snapshots: Vec::new() };
+        self.request_snapshots(cx);
         self.end_gathering(cx);
     }
 
-    fn ask_for_copies(&mut self, cx: &mut Cx<'_>) {
-        let Role::Gathering { ours, java, .. } = &self.role else { return };
-        let mine = CounterPayload::Reconcile(self.copy.table.named()).to_bytes();
+    fn request_snapshots(&mut self, cx: &mut Cx<'_>) {
+        let Role::Gathering { rgroups, java, .. } = &self.role else { return };
+        let reconcile_request = CounterPayload::Reconcile(self.snapshot.table.named()).to_bytes();
         for m in java {
-            cx.send_down(message(*m, mine.clone()));
+            cx.send_down(message(*m, reconcile_request.clone()));
         }
-        for m in ours {
-            self.say(*m, Step::Ask, cx);
+        for m in rgroups {
+            self.send(*m, Step::Ask, cx);
         }
     }
 
-    /// Everybody has said what it has.
+    /// Merges the collected tables and starts serving, once all members have responded or timed
+    /// out.
     fn end_gathering(&mut self, cx: &mut Cx<'_>) {
-        let Role::Gathering { ours, java, java_until, parts } = &mut self.role else { return };
-        if !ours.is_empty() || (!java.is_empty() && cx.now < *java_until) {
+        let Role::Gathering { rgroups, java, java_until, snapshots } = &mut self.role else {
+            return;
+        };
+        if !rgroups.is_empty() || (!java.is_empty() && cx.now < *java_until) {
             return;
         }
-        let mut parts = core::mem::take(parts);
-        parts.push(core::mem::take(&mut self.copy));
+        let mut snapshots = core::mem::take(snapshots);
+        snapshots.push(core::mem::take(&mut self.snapshot));
         let primary = cx.group().primary.is_some();
-        let newest = parts.iter().map(|p| p.stamp).max().unwrap_or(0);
-        let mut copy = Copy { whole: false, stamp: newest, table: Default::default() };
-        for part in &parts {
-            copy.whole |= part.whole;
-            // Only the primary part goes on; what others have is older, whatever its versions.
-            if !primary || part.stamp == newest {
-                copy.table.merge(&part.table);
+        let newest = snapshots.iter().map(|p| p.stamp).max().unwrap_or(0);
+        let mut snapshot = Snapshot { complete: false, stamp: newest, table: Default::default() };
+        for other in &snapshots {
+            snapshot.complete |= other.complete;
+            // With PRIMARY, only the newest tables count. The others are stale, whatever their
+            // versions.
+            if !primary || other.stamp == newest {
+                snapshot.table.merge(&other.table);
             }
         }
-        self.copy = copy;
-        if primary && !self.copy.whole {
-            // All have joined somebody who is gone: nobody knows what there was. Another view may
-            // bring one who does.
+        self.snapshot = snapshot;
+        if primary && !self.snapshot.complete {
+            // All members joined a coordinator that is now gone, so none has the complete state. A
+            // later view may add a member that does.
             return;
         }
-        self.copy.whole = true;
+        self.snapshot.complete = true;
         self.role = Role::Serving(Coordinator::default());
         self.choose_backups(cx);
-        self.own_resend = true;
+        self.local_resend = true;
         let local = cx.local();
         let others: Vec<Uuid> =
             cx.group().members().iter().copied().filter(|m| *m != local).collect();
@@ -222,56 +229,57 @@ impl Serving {
         self.serve_held(cx);
     }
 
-    /// Who has a copy in this view. Those that had none get one.
+    /// Selects the backups for this view and sends them the full table.
     fn choose_backups(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         let local = cx.local();
         let primary = cx.group().primary.is_some();
-        let mut some = self.config.num_backups as usize;
+        let mut remaining = self.config.num_backups as usize;
         let mut chosen = Vec::new();
         for m in view.members.iter().copied().filter(|m| *m != local) {
-            let ours = capabilities::counts(m);
-            if !ours && capabilities::is_rgroups(m) {
+            let acknowledges = capabilities::counts(m);
+            if !acknowledges && capabilities::is_rgroups(m) {
                 continue;
             }
-            if some > 0 || (primary && ours) {
-                some = some.saturating_sub(1);
+            if remaining > 0 || (primary && acknowledges) {
+                remaining = remaining.saturating_sub(1);
                 chosen.push(m);
             }
         }
         let Role::Serving(c) = &mut self.role else { return };
         c.backups.retain(|m, _| chosen.contains(m));
-        // Steps of the view before mean nothing in this one, so all get everything anew.
+        // Messages from the previous view are invalid in this one, so every backup is
+        // resynchronized.
         c.seq += 1;
         for m in chosen {
             let java = Kind::Java { asked: None, silent: false };
-            let kind = if capabilities::counts(m) { Kind::Ours } else { java };
+            let kind = if capabilities::counts(m) { Kind::Rgroups } else { java };
             c.backups.entry(m).or_insert(Backup { acked: 0, kind }).acked = 0;
         }
         let to: Vec<Uuid> = c.backups.keys().copied().collect();
         for m in to {
-            self.tell_all(m, cx);
+            self.send_table(m, cx);
         }
         self.flush(cx);
     }
 
-    /// Tells a backup everything.
-    fn tell_all(&mut self, to: Uuid, cx: &mut Cx<'_>) {
+    /// Sends the full table to a backup.
+    fn send_table(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &self.role else { return };
         let seq = c.seq;
         if capabilities::counts(to) {
-            self.say(to, Step::All { seq, copy: self.copy.clone() }, cx);
+            self.send(to, Step::All { seq, snapshot: self.snapshot.clone() }, cx);
             return;
         }
-        for c in self.copy.table.named() {
+        for c in self.snapshot.table.named() {
             cx.send_down(message(to, CounterPayload::Update(c).to_bytes()));
         }
-        self.ask_java(to, cx);
+        self.request_java_ack(to, cx);
     }
 
-    /// Has a backup of JGroups say that it has everything: its answer to this comes after what it was
-    /// told before.
-    fn ask_java(&mut self, to: Uuid, cx: &mut Cx<'_>) {
+    /// Sends a reconciliation request to a JGroups backup. The request follows all earlier updates,
+    /// so the response acknowledges them.
+    fn request_java_ack(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &mut self.role else { return };
         let seq = c.seq;
         let Some(Backup { kind: Kind::Java { asked, .. }, acked }) = c.backups.get_mut(&to) else {
@@ -279,12 +287,12 @@ impl Serving {
         };
         if asked.is_none() && *acked < seq {
             *asked = Some((seq, cx.now));
-            let all = CounterPayload::Reconcile(self.copy.table.named());
+            let all = CounterPayload::Reconcile(self.snapshot.table.named());
             cx.send_down(message(to, all.to_bytes()));
         }
     }
 
-    /// A request of `from`.
+    /// Executes, holds or drops a request from `from`.
     pub(super) fn request(
         &mut self,
         from: Uuid,
@@ -298,15 +306,15 @@ impl Serving {
         if self.view.as_ref().is_none_or(|v| v.coordinator() != cx.local()) {
             self.counters.dropped += 1;
         } else if ready {
-            self.carry_out(from, owner, &name, ask, cx);
-        } else if self.held.len() < MOST_HELD {
+            self.execute_request(from, owner, &name, ask, cx);
+        } else if self.held.len() < MAX_HELD {
             self.held.push_back((from, owner, name, ask));
         } else {
             self.counters.dropped += 1;
         }
     }
 
-    fn carry_out(
+    fn execute_request(
         &mut self,
         from: Uuid,
         owner: CounterOwner,
@@ -314,17 +322,18 @@ impl Serving {
         ask: CounterOperation,
         cx: &mut Cx<'_>,
     ) {
-        let who = owner.member.as_ref().and_then(Address::uuid).unwrap_or(from);
-        let known = self.copy.table.outcome(who, owner.request);
+        let client_id = owner.member.as_ref().and_then(Address::uuid).unwrap_or(from);
+        let known = self.snapshot.table.outcome(client_id, owner.request);
         #[cfg(feature = "mutants")]
         let known = known.filter(|_| !cx.mutant(Mutant::RequestsForgotten));
         let outcome = match known {
             Some(known) => {
-                self.counters.answered_again += 1;
+                self.counters.duplicates += 1;
                 known
             }
             None => {
-                let (outcome, change) = self.copy.table.execute(who, owner.request, name, ask);
+                let (outcome, change) =
+                    self.snapshot.table.execute(client_id, owner.request, name, ask);
                 if let Some(change) = change {
                     self.change(change, cx);
                 }
@@ -336,36 +345,35 @@ impl Serving {
         }
         let answer = match outcome {
             _ if ask == CounterOperation::Function => {
-                let error =
-                    "the coordinator is no JGroups member, and cannot run a function of Java";
+                let error = "the coordinator is an rgroups member and cannot run a Java function";
                 CounterPayload::Failed { owner, error: Some(error.into()) }
             }
             Outcome::Done { value, version } => CounterPayload::Value { owner, value, version },
             Outcome::NotFound => CounterPayload::Failed { owner, error: Some(not_found(name)) },
         };
-        self.answer_when_safe(from, answer, cx);
+        self.respond_when_replicated(from, answer, cx);
     }
 
-    fn answer_when_safe(&mut self, to: Uuid, answer: CounterPayload, cx: &mut Cx<'_>) {
+    fn respond_when_replicated(&mut self, to: Uuid, answer: CounterPayload, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &mut self.role else { return };
         let after = c.seq;
         #[cfg(feature = "mutants")]
         let after = if cx.mutant(Mutant::AnsweredBeforeBackup) { 0 } else { after };
-        c.answers.push_back((after, to, answer));
+        c.responses.push_back((after, to, answer));
         self.flush(cx);
     }
 
     fn change(&mut self, change: Change, cx: &mut Cx<'_>) {
-        self.counters.carried_out += 1;
-        self.copy.table.apply(&change);
-        self.copy.stamp = self.id().map_or(0, |v| v.id);
+        self.counters.executed += 1;
+        self.snapshot.table.apply(&change);
+        self.snapshot.stamp = self.id().map_or(0, |v| v.id);
         let Role::Serving(c) = &mut self.role else { return };
         c.seq += 1;
         let seq = c.seq;
         let to: Vec<Uuid> = c.backups.keys().copied().collect();
         for m in to {
             if capabilities::counts(m) {
-                self.say(m, Step::Next { seq, change: change.clone() }, cx);
+                self.send(m, Step::Next { seq, change: change.clone() }, cx);
                 continue;
             }
             if let Some(value) = change.state.value {
@@ -373,11 +381,11 @@ impl Serving {
                 let update = CounterPayload::Update(NamedCounter { name, value, version });
                 cx.send_down(message(m, update.to_bytes()));
             }
-            self.ask_java(m, cx);
+            self.request_java_ack(m, cx);
         }
     }
 
-    /// Answers what the backups have.
+    /// Sends the responses whose changes the backups have acknowledged.
     fn flush(&mut self, cx: &mut Cx<'_>) {
         if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
@@ -385,13 +393,13 @@ impl Serving {
         let local = cx.local();
         let Role::Serving(c) = &mut self.role else { return };
         let safe = c.safe();
-        while let Some((seq, to, answer)) = c.answers.pop_front() {
+        while let Some((seq, to, answer)) = c.responses.pop_front() {
             if seq > safe {
-                c.answers.push_front((seq, to, answer));
+                c.responses.push_front((seq, to, answer));
                 return;
             }
             if to == local {
-                self.own_answers.push(answer);
+                self.local_responses.push(answer);
             } else if cx.is_member(to) {
                 cx.send_down(message(to, answer.to_bytes()));
             }
@@ -403,24 +411,25 @@ impl Serving {
             && matches!(self.role, Role::Serving(_))
         {
             for (from, owner, name, ask) in core::mem::take(&mut self.held) {
-                self.carry_out(from, owner, &name, ask, cx);
+                self.execute_request(from, owner, &name, ask, cx);
             }
         }
     }
 
-    pub(super) fn primacy_changed(&mut self, cx: &mut Cx<'_>) {
-        // A new chain starts with what its members have, even if the group's founder is gone.
-        self.copy.whole |= cx.group().primary.is_some_and(|claim| claim.is_first);
+    pub(super) fn primary_status_changed(&mut self, cx: &mut Cx<'_>) {
+        // A new chain of primary views starts with its members' tables, even if the group's founder
+        // is gone.
+        self.snapshot.complete |= cx.group().primary.is_some_and(|claim| claim.is_first);
         self.end_gathering(cx);
         self.serve_held(cx);
         self.flush(cx);
     }
 
-    /// A step of `from`.
-    pub(super) fn step(&mut self, from: Uuid, payload: OwnPayload, cx: &mut Cx<'_>) {
+    /// Handles an extension message from `from`.
+    pub(super) fn step(&mut self, from: Uuid, payload: ExtensionPayload, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         if payload.view.id > view.id.id {
-            if self.early.len() < MOST_EARLY {
+            if self.early.len() < MAX_EARLY {
                 self.early.push((from, payload));
             }
             return;
@@ -434,20 +443,20 @@ impl Serving {
         }
         match payload.step {
             Step::Ask => {
-                let copy = self.copy.clone();
-                self.say(from, Step::Have(copy), cx);
+                let snapshot = self.snapshot.clone();
+                self.send(from, Step::Have(snapshot), cx);
             }
-            Step::Have(copy) => {
-                if let Role::Gathering { ours, parts, .. } = &mut self.role
-                    && let Some(at) = ours.iter().position(|m| *m == from)
+            Step::Have(snapshot) => {
+                if let Role::Gathering { rgroups, snapshots, .. } = &mut self.role
+                    && let Some(at) = rgroups.iter().position(|m| *m == from)
                 {
-                    ours.swap_remove(at);
-                    parts.push(copy);
+                    rgroups.swap_remove(at);
+                    snapshots.push(snapshot);
                     self.end_gathering(cx);
                 }
             }
-            Step::All { seq, copy } => {
-                self.copy = copy;
+            Step::All { seq, snapshot } => {
+                self.snapshot = snapshot;
                 self.role = Role::Backup { applied: Some(seq), owes_ack: true };
             }
             Step::Next { seq, change } => {
@@ -455,8 +464,8 @@ impl Serving {
                     *owes_ack = true;
                     if seq == *applied + 1 {
                         *applied = seq;
-                        self.copy.table.apply(&change);
-                        self.copy.stamp = view.id.id;
+                        self.snapshot.table.apply(&change);
+                        self.snapshot.stamp = view.id.id;
                     }
                 }
             }
@@ -471,7 +480,7 @@ impl Serving {
         }
     }
 
-    /// Says, once for all that came in, what this member has.
+    /// Sends one cumulative acknowledgement for the changes received since the last one.
     pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>) {
         let Role::Backup { applied: Some(seq), owes_ack } = &mut self.role else { return };
         if !core::mem::take(owes_ack) {
@@ -479,24 +488,24 @@ impl Serving {
         }
         let seq = *seq;
         if let Some(coordinator) = self.view.as_ref().map(|v| v.coordinator()) {
-            self.say(coordinator, Step::Acked(seq), cx);
+            self.send(coordinator, Step::Acked(seq), cx);
         }
     }
 
-    /// The coordinator, a JGroups member, or one on its way out, tells its backup.
+    /// Applies a JGroups-format update, if it comes from the current coordinator.
     pub(super) fn update(&mut self, from: Uuid, c: &NamedCounter, _cx: &mut Cx<'_>) {
         if self.view.as_ref().is_some_and(|v| v.coordinator() == from) {
-            self.copy.table.take(&c.name, State { value: Some(c.value), version: c.version });
+            self.snapshot.table.take(&c.name, State { value: Some(c.value), version: c.version });
         }
     }
 
-    /// A JGroups member has become coordinator.
+    /// Responds to the reconciliation request of a new JGroups coordinator.
     pub(super) fn reconcile(&mut self, from: Uuid, theirs: &[NamedCounter], cx: &mut Cx<'_>) {
-        let newer = self.copy.table.newer_than(theirs);
+        let newer = self.snapshot.table.newer_than(theirs);
         cx.send_down(message(from, CounterPayload::ReconcileResponse(newer).to_bytes()));
     }
 
-    /// A JGroups member has said what is newer there.
+    /// Handles a JGroups member's reconciliation response, which lists its newer counters.
     pub(super) fn newer(&mut self, from: Uuid, list: Vec<NamedCounter>, cx: &mut Cx<'_>) {
         match &mut self.role {
             Role::Gathering { java, .. } => {
@@ -505,7 +514,7 @@ impl Serving {
                 if cx.group().primary.is_none() {
                     for c in &list {
                         let state = State { value: Some(c.value), version: c.version };
-                        self.copy.table.take(&c.name, state);
+                        self.snapshot.table.take(&c.name, state);
                     }
                 }
                 self.end_gathering(cx);
@@ -518,29 +527,30 @@ impl Serving {
                         backup.acked = backup.acked.max(seq);
                     }
                 }
-                self.ask_java(from, cx);
+                self.request_java_ack(from, cx);
                 self.flush(cx);
             }
             Role::Backup { .. } => self.counters.dropped += 1,
         }
     }
 
-    /// Says again what is not answered, and goes on without JGroups members that say nothing.
-    pub(super) fn again(&mut self, cx: &mut Cx<'_>) {
-        if let Role::Gathering { ours, .. } = &self.role {
-            for m in ours.clone() {
-                self.say(m, Step::Ask, cx);
+    /// Retransmits unacknowledged messages, and stops waiting for JGroups members that have timed
+    /// out.
+    pub(super) fn retry(&mut self, cx: &mut Cx<'_>) {
+        if let Role::Gathering { rgroups, .. } = &self.role {
+            for m in rgroups.clone() {
+                self.send(m, Step::Ask, cx);
             }
             return self.end_gathering(cx);
         }
-        let patience = self.config.reconciliation_timeout;
+        let timeout = self.config.reconciliation_timeout;
         let Role::Serving(c) = &mut self.role else { return };
         let mut behind = Vec::new();
         for (m, backup) in &mut c.backups {
             match &mut backup.kind {
-                Kind::Ours if backup.acked < c.seq => behind.push(*m),
-                Kind::Ours => {}
-                Kind::Java { asked: Some((_, at)), silent } if *at + patience <= cx.now => {
+                Kind::Rgroups if backup.acked < c.seq => behind.push(*m),
+                Kind::Rgroups => {}
+                Kind::Java { asked: Some((_, at)), silent } if *at + timeout <= cx.now => {
                     self.counters.backups_silent += u64::from(!*silent);
                     *silent = true;
                 }
@@ -548,14 +558,14 @@ impl Serving {
             }
         }
         for m in behind {
-            self.tell_all(m, cx);
+            self.send_table(m, cx);
         }
         self.flush(cx);
     }
 
     pub(super) fn close(&mut self) {
         self.view = None;
-        self.copy = Copy::default();
+        self.snapshot = Snapshot::default();
         self.role = Role::Backup { applied: None, owes_ack: false };
         self.held.clear();
         self.early.clear();
@@ -563,9 +573,9 @@ impl Serving {
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let c = &self.counters;
-        out("counters", self.copy.table.named().len() as u64);
-        out("changes", c.carried_out);
-        out("requests_known", c.answered_again);
+        out("counters", self.snapshot.table.named().len() as u64);
+        out("changes", c.executed);
+        out("requests_known", c.duplicates);
         out("requests_held", self.held.len() as u64);
         out("messages_dropped", c.dropped);
         out("reconciliations", c.gathered);

@@ -1,5 +1,7 @@
-//! The counters, and what became of the latest requests: what coordinators keep, tell their backups
-//! and put together when the coordinator changes.
+//! The counters and the outcomes of recent requests.
+//!
+//! The coordinator maintains this table and replicates it to its backups. A new coordinator merges
+//! the members' tables.
 
 use crate::Uuid;
 use crate::wire::{
@@ -10,42 +12,42 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Requests of one member that are remembered. A member never has more unanswered ones.
-pub(super) const REMEMBERED: usize = 1_024;
-/// Members whose requests are remembered, in the view or not.
-const MOST_OWNERS: usize = 4_096;
-/// Deleted counters that are remembered, so that nobody brings them back who has not heard of it.
-const MOST_DELETED: usize = 4_096;
+/// The number of outcomes retained per member, which also limits a member's pending requests.
+pub(super) const MAX_OUTCOMES: usize = 1_024;
+/// The number of members with retained outcomes above which those outside the view are evicted.
+const MAX_OWNERS: usize = 4_096;
+/// Maximum number of tombstones, which keep a stale table from resurrecting a deleted counter.
+const MAX_TOMBSTONES: usize = 4_096;
 
-/// What a counter is, or was.
+/// The value and version of a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct State {
-    /// `None`: it was deleted.
+    /// The value, or `None` if the counter was deleted.
     pub(super) value: Option<i64>,
     pub(super) version: i64,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It was carried out.
+    /// The request was executed.
     Done { value: i64, version: i64 },
-    /// There is no such counter. Nothing was done, so it need not be remembered.
+    /// The counter does not exist. The request had no effect, so the outcome need not be retained.
     NotFound,
 }
 
-/// What one request changed.
+/// The effect of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) name: String,
     pub(super) state: State,
     pub(super) owner: Uuid,
     pub(super) request: i64,
-    /// What it was answered with.
+    /// The value returned to the client.
     pub(super) value: i64,
 }
 
-/// See the module documentation.
+/// The counters by name, and the value and version returned for each retained request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Table {
     pub(super) counters: BTreeMap<String, State>,
@@ -53,13 +55,13 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// What became of a request, if it was carried out before.
+    /// Returns the outcome of a request that was already executed.
     pub(super) fn outcome(&self, owner: Uuid, request: i64) -> Option<Outcome> {
         let (value, version) = *self.answered.get(&owner)?.get(&request)?;
         Some(Outcome::Done { value, version })
     }
 
-    /// Carries a request out. What it changed is not in the table before [`Table::apply`].
+    /// Computes the outcome of a request. The change takes effect only with [`Table::apply`].
     pub(super) fn execute(
         &self,
         owner: Uuid,
@@ -99,7 +101,7 @@ impl Table {
             CounterOperation::CompareAndSet { expected, update } if expected == value => {
                 changed(Some(update), value)
             }
-            // It is remembered too: carried out later it might succeed.
+            // A failed swap is recorded too, because a duplicate might succeed later.
             CounterOperation::CompareAndSet { .. } => {
                 let state = State { value: Some(value), version };
                 let outcome = Outcome::Done { value, version };
@@ -113,13 +115,13 @@ impl Table {
         let outcome = (change.value, change.state.version);
         let of_owner = self.answered.entry(change.owner).or_default();
         of_owner.insert(change.request, outcome);
-        while of_owner.len() > REMEMBERED {
+        while of_owner.len() > MAX_OUTCOMES {
             of_owner.pop_first();
         }
     }
 
-    /// Takes this for the counter if it is newer. Of two with the same version the greater value is
-    /// taken, so that everybody takes the same.
+    /// Stores `state` if it is newer. If the versions are equal, the greater value wins, so that
+    /// all members choose the same state.
     pub(super) fn take(&mut self, name: &str, state: State) {
         match self.counters.get_mut(name) {
             Some(known) => {
@@ -133,7 +135,7 @@ impl Table {
         }
     }
 
-    /// Takes what is newer in `other`, and what it remembers.
+    /// Merges the newer counters and the retained outcomes of `other` into this table.
     pub(super) fn merge(&mut self, other: &Table) {
         for (name, state) in &other.counters {
             self.take(name, *state);
@@ -143,29 +145,30 @@ impl Table {
             for (request, outcome) in outcomes {
                 mine.entry(*request).or_insert(*outcome);
             }
-            while mine.len() > REMEMBERED {
+            while mine.len() > MAX_OUTCOMES {
                 mine.pop_first();
             }
         }
     }
 
-    /// Forgets what there is no room for: first of members that `stays` does not name.
-    pub(super) fn prune(&mut self, stays: impl Fn(Uuid) -> bool) {
-        if self.answered.len() > MOST_OWNERS {
-            self.answered.retain(|m, _| stays(*m));
+    /// Enforces the limits on retained members and tombstones. Only members for which `is_member`
+    /// returns false are evicted.
+    pub(super) fn prune(&mut self, is_member: impl Fn(Uuid) -> bool) {
+        if self.answered.len() > MAX_OWNERS {
+            self.answered.retain(|m, _| is_member(*m));
         }
         let deleted = self.counters.values().filter(|s| s.value.is_none()).count();
-        let mut too_many = deleted.saturating_sub(MOST_DELETED);
-        if too_many > 0 {
+        let mut excess = deleted.saturating_sub(MAX_TOMBSTONES);
+        if excess > 0 {
             self.counters.retain(|_, s| {
-                let goes = s.value.is_none() && too_many > 0;
-                too_many -= usize::from(goes);
-                !goes
+                let evict = s.value.is_none() && excess > 0;
+                excess -= usize::from(evict);
+                !evict
             });
         }
     }
 
-    /// Counters that exist, as JGroups writes them.
+    /// Returns the existing counters in JGroups' format.
     pub(super) fn named(&self) -> Vec<NamedCounter> {
         let existing = |(name, s): (&String, &State)| {
             let value = s.value?;
@@ -174,7 +177,7 @@ impl Table {
         self.counters.iter().filter_map(existing).collect()
     }
 
-    /// Those that are newer here than in `theirs`, or not there.
+    /// Returns the counters that `theirs` lacks or has in an older version.
     pub(super) fn newer_than(&self, theirs: &[NamedCounter]) -> Vec<NamedCounter> {
         let known: BTreeMap<&str, i64> =
             theirs.iter().map(|c| (c.name.as_str(), c.version)).collect();
@@ -197,7 +200,7 @@ impl State {
     }
 }
 
-/// utf name, u8 exists, i64 value, i64 version, uuid owner, i64 request, i64 answer.
+/// utf name, u8 exists, i64 value, i64 version, uuid owner, i64 request, i64 result.
 impl Encode for Change {
     fn encode(&self, w: &mut impl Writer) {
         w.utf(&self.name);
@@ -214,14 +217,14 @@ impl Decode for Change {
             name: r.utf("counter name")?,
             state: State::decode(r)?,
             owner: Uuid::decode(r)?,
-            request: r.i64("request number")?,
-            value: r.i64("answer")?,
+            request: r.i64("request id")?,
+            value: r.i64("result")?,
         })
     }
 }
 
-/// u32 counters: utf name, u8 exists, i64 value, i64 version. u32 members: uuid, u16 requests: i64
-/// number, i64 answer, i64 version.
+/// u32 count of counters, each: utf name, u8 exists, i64 value, i64 version. u32 count of members,
+/// each: uuid and u16 count of requests, each: i64 request, i64 result, i64 version.
 impl Encode for Table {
     fn encode(&self, w: &mut impl Writer) {
         w.u32(self.counters.len() as u32);
@@ -255,13 +258,13 @@ impl Decode for Table {
         for _ in 0..r.count(n, 16 + 2, "members")? {
             let owner = Uuid::decode(r)?;
             let n = r.u16("requests")?;
-            if usize::from(n) > REMEMBERED {
+            if usize::from(n) > MAX_OUTCOMES {
                 return Err(r.error("requests", DecodeErrorKind::TooLong(u64::from(n))));
             }
             let mut outcomes = BTreeMap::new();
             for _ in 0..r.count(i64::from(n), 24, "requests")? {
-                let request = r.i64("request number")?;
-                outcomes.insert(request, (r.i64("answer")?, r.i64("version")?));
+                let request = r.i64("request id")?;
+                outcomes.insert(request, (r.i64("result")?, r.i64("version")?));
             }
             table.answered.insert(owner, outcomes);
         }

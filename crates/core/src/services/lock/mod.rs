@@ -1,19 +1,22 @@
-//! LOCK: locks and semaphores that all members share. JGroups had CENTRAL_LOCK and has nothing now;
-//! the wire format is ours (docs/reference/wire-extensions.md).
+//! LOCK: distributed locks and semaphores.
 //!
-//! The first member of the view that has LOCK is the *keeper*: it says who has what ([`server`]). All
-//! others tell it what they want, and what they have ([`client`]). The keeper has no memory that must
-//! survive it: whenever a view is installed, every member tells the keeper of that view what it holds
-//! and waits for, and nobody is granted anything before all have. So who is not in the view any more
-//! holds nothing, and what a former keeper had said and nobody has heard was never said: a member takes
-//! nothing from a keeper of another view than its own.
+//! JGroups has removed CENTRAL_LOCK and has no replacement, so the wire format is an rgroups
+//! extension (docs/reference/wire-extensions.md).
 //!
-//! Tokens grow with the number of the view, which grows at every change and every merge: each grant of a
-//! lock has a higher one than all before it, as far as the group lives.
+//! The first member of the view that runs LOCK is the *lock server*, which grants locks
+//! ([`server`]). Every member is a client ([`client`]). The server keeps no state that must survive
+//! it: in each new view, every member reports the locks that it holds and waits for, and the server
+//! grants nothing until all have reported. A member that has left therefore holds nothing. Clients
+//! ignore messages from other views, so a former server's grant that was not received in its view
+//! has no effect.
 //!
-//! A member loses what it holds when it may be somebody else's: with PRIMARY when it can no longer trust
-//! its view to be the primary one, without it when a merge brings its part under another one. Among
-//! parts that merge, the largest keeps what it has.
+//! Fencing tokens are derived from the view number, which increases with every view change and
+//! merge. For the lifetime of the group, each grant of a lock has a higher token than all earlier
+//! ones.
+//!
+//! A member loses its locks when another member may hold them. With PRIMARY, that is when it can no
+//! longer trust its view to be primary. Without PRIMARY, it is when partitions merge: only the
+//! largest partition keeps its locks.
 
 mod client;
 mod payload;
@@ -22,9 +25,9 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use self::client::Holding;
+use self::client::Client;
 pub(super) use self::payload::LockPayload;
-use self::server::Keeping;
+use self::server::Server;
 use crate::types::capabilities;
 use crate::wire::{Decode, ProtId};
 use crate::{
@@ -38,19 +41,20 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 crate::attributes! {
-    /// Locks and semaphores that all members share (not in JGroups).
+    /// Settings of LOCK, which provides distributed locks and semaphores (not in JGroups).
     pub struct LockConfig for "LOCK" {
-        /// Locks and permits that this member may hold and wait for at a time. Default 10,000.
+        /// Maximum number of locks and permits that this member may hold or wait for at a time.
+        /// Default 10,000.
         max_requests: u32 = 10_000,
     }
 }
 
-/// Names a lock, or a semaphore: they have nothing to do with each other.
+/// Identifies a lock or semaphore. Locks and semaphores have separate namespaces.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockName {
-    /// As the application calls it.
+    /// The name chosen by the application.
     pub name: String,
-    /// How many may have it at a time; `None`: it is a lock, which one has.
+    /// The number of permits of a semaphore, or `None` for a lock.
     pub permits: Option<u32>,
 }
 
@@ -114,35 +118,35 @@ impl From<SendRefusal> for LockFailure {
     }
 }
 
-/// Who has a lock, or permits of a semaphore, as its keeper saw it when it answered.
+/// The holders and waiters of a lock or semaphore, at the time that the lock server responded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockStatus {
-    /// Those who have it, who had it first in front; of very many the first [`MOST_NAMED`].
+    /// The holders, earliest grant first. At most [`MAX_LISTED_HOLDERS`] are listed.
     pub holders: Vec<LockHolder>,
-    /// How many have it.
+    /// The total number of holders.
     pub held: u32,
-    /// How many requests wait for it.
+    /// The number of queued requests.
     pub waiting: u32,
 }
 
-/// Somebody who has a lock or a permit.
+/// A holder of a lock or permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockHolder {
-    /// Who.
+    /// The member that holds it.
     pub member: Uuid,
-    /// The token of the grant.
+    /// The fencing token of the grant.
     pub token: u64,
-    /// For how long the keeper has known, in whole milliseconds.
+    /// The time since the lock server learned of the grant, in whole milliseconds.
     pub known_for: Duration,
-    /// Somebody else granted it, and this keeper learnt of it when it took over: it has been had for
-    /// longer than that.
+    /// Whether an earlier lock server made the grant. If so, it has been held for longer than
+    /// `known_for`.
     pub inherited: bool,
 }
 
-/// An answer names so many holders at most.
-pub const MOST_NAMED: usize = 1_000;
+/// Maximum number of holders listed in a [`LockStatus`].
+pub const MAX_LISTED_HOLDERS: usize = 1_000;
 
-/// Why a lock is not had, or not given back.
+/// The reason why a lock operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockFailure {
@@ -150,18 +154,18 @@ pub enum LockFailure {
     NotInStack,
     /// The channel is closed.
     Closed,
-    /// The view is not the primary one.
+    /// The view is not primary.
     NotPrimary,
-    /// Somebody else has it.
+    /// The lock is already held, or the semaphore has no free permit.
     Taken,
-    /// The time was over.
+    /// The lock was not granted before the timeout.
     TimedOut,
-    /// It is a semaphore with another number of permits.
+    /// The semaphore exists with a different number of permits.
     OtherPermits {
-        /// This many.
+        /// The semaphore's actual number of permits.
         permits: u32,
     },
-    /// This member holds and waits for as much as it may.
+    /// This member has reached `max_requests`.
     TooMany {
         /// The limit.
         limit: u64,
@@ -171,88 +175,85 @@ pub enum LockFailure {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// It is not had (any more).
+    /// The lock is not held, or no longer held.
     NotHeld,
-    /// The keeper did not say in time who has it.
+    /// The lock server did not respond to a status query in time.
     NoAnswer,
-    /// The caller gave it up.
+    /// The caller cancelled the operation.
     Withdrawn,
 }
 
-/// Why something is not had any more that was not given back.
+/// The reason why a lock was lost before it was released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockLoss {
-    /// This member's view is not, or may not be, the primary one.
+    /// This member's view is not primary, or can no longer be trusted to be.
     NotPrimary,
-    /// A merge brought this member's part of the group under another one.
+    /// Partitions merged, and another partition kept its locks.
     Merged,
-    /// The keeper says that somebody else has it.
+    /// The lock server reported a conflicting holder.
     Taken,
     /// The channel is closed.
     Closed,
 }
 
-/// The longest name, in bytes.
+/// Maximum length of a name, in bytes.
 pub const MAX_NAME: usize = 32_768;
 
 const DEADLINE: TimerKey = TimerKey(0);
 const TRUST: TimerKey = TimerKey(1);
-const AGAIN: TimerKey = TimerKey(2);
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY: TimerKey = TimerKey(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The protocol. See the module documentation.
+/// The LOCK protocol. See the module documentation.
 #[derive(Debug)]
 pub struct Lock {
-    holding: Holding,
-    keeping: Keeping,
+    client: Client,
+    server: Server,
     unreadable: u64,
 }
 
 impl Lock {
-    /// With these settings.
+    /// Creates the protocol with the given settings.
     #[must_use]
     pub fn new(config: LockConfig) -> Self {
-        Self {
-            holding: Holding::new(config.max_requests),
-            keeping: Keeping::default(),
-            unreadable: 0,
-        }
+        Self { client: Client::new(config.max_requests), server: Server::default(), unreadable: 0 }
     }
 
-    /// What this member and its keeper say to each other if it is its own.
-    fn settle_own(&mut self, cx: &mut Cx<'_>) {
+    /// Exchanges the messages between the local client and the local server, then updates the
+    /// timers.
+    fn process_loopback(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         loop {
-            let (to_keeper, to_member) = (self.holding.take_own(), self.keeping.take_own());
-            if to_keeper.is_empty() && to_member.is_empty() {
+            let (to_server, to_client) = (self.client.take_loopback(), self.server.take_loopback());
+            if to_server.is_empty() && to_client.is_empty() {
                 break;
             }
-            for payload in to_keeper {
-                self.keeping.receive(local, payload, cx);
+            for payload in to_server {
+                self.server.receive(local, payload, cx);
             }
-            for payload in to_member {
-                self.holding.receive(local, payload, cx);
+            for payload in to_client {
+                self.client.receive(local, payload, cx);
             }
         }
-        self.holding.rearm(cx);
-        if !self.holding.waits() && !self.keeping.waits() {
-            cx.disarm(AGAIN);
-        } else if cx.armed(AGAIN).is_none() {
-            cx.arm(AGAIN, cx.now + AGAIN_AFTER);
+        self.client.rearm(cx);
+        if !self.client.is_waiting() && !self.server.is_waiting() {
+            cx.disarm(RETRY);
+        } else if cx.armed(RETRY).is_none() {
+            cx.arm(RETRY, cx.now + RETRY_INTERVAL);
         }
     }
 
     fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
-        let keeper = view.members.iter().copied().find(|m| capabilities::locks(*m));
-        self.keeping.install(view, keeper, cx);
-        self.holding.install(view, keeper, cx);
-        // A view that was held back may be primary already.
+        let server = view.members.iter().copied().find(|m| capabilities::locks(*m));
+        self.server.install(view, server, cx);
+        self.client.install(view, server, cx);
+        // A view that was held during a state transfer may already be primary.
         if cx.group().is_primary(cx.now) {
-            self.holding.primacy_changed(cx);
-            self.keeping.pump(cx);
+            self.client.primary_status_changed(cx);
+            self.server.pump(cx);
         }
-        self.settle_own(cx);
+        self.process_loopback(cx);
     }
 }
 
@@ -262,7 +263,7 @@ impl Protocol for Lock {
             name: "LOCK",
             id: None,
             interests: Interests {
-                // Its messages have the header of COUNTER, and say by their first byte whose they are.
+                // LOCK messages use COUNTER's header. The first payload byte distinguishes them.
                 up_with: Some(ProtId::COUNTER),
                 events: true,
                 ..Interests::default()
@@ -274,8 +275,8 @@ impl Protocol for Lock {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.holding.close(cx);
-        self.keeping.close();
+        self.client.close(cx);
+        self.server.close();
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -296,39 +297,39 @@ impl Protocol for Lock {
         }
         for bytes in taken {
             match LockPayload::from_bytes(bytes) {
-                Ok(p) if p.step.is_for_keeper() => self.keeping.receive(from, p, cx),
-                Ok(p) => self.holding.receive(from, p, cx),
+                Ok(p) if p.step.is_for_server() => self.server.receive(from, p, cx),
+                Ok(p) => self.client.receive(from, p, cx),
                 Err(_) => {
                     self.unreadable += 1;
                     cx.drop_from_peer(DropReason::Malformed, Some(from));
                 }
             }
         }
-        self.settle_own(cx);
+        self.process_loopback(cx);
     }
 
     fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
-        self.holding.call(&operation, cx);
-        self.settle_own(cx);
+        self.client.call(&operation, cx);
+        self.process_loopback(cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => {
-                let ours = self.holding.withdraw(*op, cx);
-                self.settle_own(cx);
+                let ours = self.client.withdraw(*op, cx);
+                self.process_loopback(cx);
                 return if ours { Flow::Stop } else { Flow::Pass };
             }
             (
                 Dir::Down,
                 Event::Membership(MembershipEvent::Closing)
                 | Event::Membership(MembershipEvent::Disconnect),
-            ) => self.holding.close(cx),
+            ) => self.client.close(cx),
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => {
-                self.holding.primacy_changed(cx);
-                self.keeping.pump(cx);
-                self.settle_own(cx);
+                self.client.primary_status_changed(cx);
+                self.server.pump(cx);
+                self.process_loopback(cx);
             }
             _ => {}
         }
@@ -337,24 +338,24 @@ impl Protocol for Lock {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            DEADLINE => self.holding.expire(cx),
-            TRUST => self.holding.check_trust(cx),
+            DEADLINE => self.client.expire(cx),
+            TRUST => self.client.check_trust(cx),
             _ => {
-                self.holding.again(cx);
-                self.keeping.pump(cx);
+                self.client.retry(cx);
+                self.server.pump(cx);
             }
         }
-        self.settle_own(cx);
+        self.process_loopback(cx);
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
-        self.holding.inspect(out);
-        self.keeping.inspect(out);
+        self.client.inspect(out);
+        self.server.inspect(out);
         out("unreadable", self.unreadable);
     }
 }
 
-/// A request of a member, by its own number.
-type Number = u64;
-/// Who asked, and its number for it.
-type Asker = (Uuid, Number);
+/// The id that a client assigns to a request.
+type RequestId = u64;
+/// A client and the id of its request.
+type Requester = (Uuid, RequestId);

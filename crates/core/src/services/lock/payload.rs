@@ -1,7 +1,9 @@
-//! What members and the keeper tell each other: payloads under the header of COUNTER whose first byte
-//! is 4, which JGroups never sends. They go to members of the capability only.
+//! The messages between lock clients and the lock server.
+//!
+//! They use COUNTER's header and start with the byte 4, which JGroups never sends. They are sent
+//! only to members with the LOCK capability.
 
-use super::{LockHolder, LockName, LockStatus, MAX_NAME, Number};
+use super::{LockHolder, LockName, LockStatus, MAX_NAME, RequestId};
 use crate::wire::{
     Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, WriteExt, Writer,
 };
@@ -10,64 +12,64 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// The first byte.
-const OURS: u8 = 4;
+/// The first byte of every LOCK payload.
+const TAG: u8 = 4;
 
-/// What a member says of one of its requests.
+/// A client's description of one of its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
-    pub(super) number: Number,
+    pub(super) number: RequestId,
     pub(super) name: LockName,
     pub(super) state: ClaimState,
 }
 
-/// How far a request is.
+/// The status of a claimed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClaimState {
-    /// It waits; with this place in the line, if a keeper has given it one.
-    Waits { ticket: Option<u64> },
-    /// It is had if that is possible at once, and refused otherwise.
-    NowOrNever,
-    /// It is had.
-    Has { token: u64 },
+    /// The request is waiting. `ticket` is its queue position, if a server has assigned one.
+    Waiting { ticket: Option<u64> },
+    /// The request must be granted immediately or refused.
+    NoWait,
+    /// The lock is held, with this fencing token.
+    Held { token: u64 },
 }
 
-/// What is said.
+/// A protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// To the keeper of a new view: all that the member has and waits for.
+    /// To the server of a new view: all locks that the client holds or waits for.
     Claims(Vec<Claim>),
-    /// To the keeper: this too.
+    /// To the server: a new request.
     Acquire(Claim),
-    /// To the keeper: this not any more.
-    Release(Number),
-    /// From the keeper: everybody has said what it has.
+    /// To the server: releases a lock or cancels a request.
+    Release(RequestId),
+    /// From the server: all members have reported their claims.
     Ready,
-    /// Its place in the line.
-    Queued { number: Number, ticket: u64 },
-    /// It is had.
-    Granted { number: Number, token: u64 },
-    /// It cannot be had at once.
-    Busy(Number),
-    /// It is known not to be had any more.
-    Released(Number),
-    /// Somebody else has it.
-    Lost(Number),
-    /// It is a semaphore with this many permits.
-    OtherPermits { number: Number, permits: u32 },
-    /// To the keeper: who has it?
-    Ask { number: Number, name: LockName },
-    /// Who has it.
-    Status { number: Number, status: LockStatus },
+    /// From the server: the request's queue position.
+    Queued { number: RequestId, ticket: u64 },
+    /// From the server: the request is granted, with this fencing token.
+    Granted { number: RequestId, token: u64 },
+    /// From the server: the request cannot be granted immediately.
+    Busy(RequestId),
+    /// From the server: acknowledges a release.
+    Released(RequestId),
+    /// From the server: the claimed lock has a conflicting holder.
+    Lost(RequestId),
+    /// From the server: the semaphore has a different number of permits.
+    OtherPermits { number: RequestId, permits: u32 },
+    /// To the server: queries the holders of a lock.
+    Query { number: RequestId, name: LockName },
+    /// From the server: the response to a query.
+    Status { number: RequestId, status: LockStatus },
 }
 
 impl Step {
-    pub(super) fn is_for_keeper(&self) -> bool {
-        matches!(self, Step::Claims(_) | Step::Acquire(_) | Step::Release(_) | Step::Ask { .. })
+    pub(super) fn is_for_server(&self) -> bool {
+        matches!(self, Step::Claims(_) | Step::Acquire(_) | Step::Release(_) | Step::Query { .. })
     }
 }
 
-/// A step in a view. In another one it means nothing.
+/// A protocol message and the only view in which it is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct LockPayload {
     pub(super) view: ViewId,
@@ -75,13 +77,13 @@ pub(in super::super) struct LockPayload {
 }
 
 impl LockPayload {
-    /// Whether a payload under the header of COUNTER is LOCK's.
+    /// Returns whether a payload under COUNTER's header belongs to LOCK.
     pub(in super::super) fn is_ours(bytes: &Bytes) -> bool {
-        bytes.first() == Some(&OURS)
+        bytes.first() == Some(&TAG)
     }
 
-    /// It does not wait for credit: what is on its way is bounded by the requests that members may
-    /// have, and it is consumed where it arrives.
+    /// Builds the message to `to`. It is exempt from flow control, because the request limit bounds
+    /// the messages in flight and the receiver consumes them on arrival.
     pub(super) fn message(&self, to: Uuid) -> wire::Message {
         wire::Message::unicast(to, Body::bytes(self.to_bytes()))
             .into_control()
@@ -92,16 +94,18 @@ impl LockPayload {
 /// | bytes | field |
 /// |-------|-------|
 /// | 1 | 4 |
-/// | 1 | step: 1 claims, 2 acquire, 3 release, 4 ready, 5 queued, 6 granted, 7 busy, 8 released, 9 lost, 10 other permits, 11 ask, 12 status |
+/// | 1 | step: 1 claims, 2 acquire, 3 release, 4 ready, 5 queued, 6 granted, 7 busy, 8 released, 9 lost, 10 permit mismatch, 11 query, 12 status |
 /// | 24 | the view: creator, u64 number |
-/// | … | 1: u32 count, claims; 2: claim; 3 and 7 to 9: u64 number; 5, 6: u64 number, u64; 10: u64 number, u32; 11: u64 number, utf name, u32 permits; 12: u64 number, u32 held, u32 waiting, u32 count, holders |
+/// | … | 1: u32 count, claims; 2: claim; 3 and 7 to 9: u64 request id; 5, 6: u64 request id, u64; 10: u64 request id, u32; 11: u64 query id, utf name, u32 permits; 12: u64 query id, u32 held, u32 waiting, u32 count, holders |
 ///
-/// A claim: u64 number, utf name, u32 permits (0: a lock), u8 state (0 waits, 1 now or never, 2 has),
-/// u64 ticket (0: none) or token. A holder: member, u64 token, u64 milliseconds for which the keeper has
-/// known, u8 (0 it granted it, 1 another keeper did).
+/// A claim is u64 request id, utf name, u32 permits (0 for a lock), u8 state (0 waiting, 1 try
+/// without waiting, 2 held), and u64 queue position (0 if unassigned) or fencing token.
+///
+/// A holder is member, u64 fencing token, u64 milliseconds since the server learned of the grant,
+/// and u8 (0 granted by this server, 1 granted by another).
 impl Encode for LockPayload {
     fn encode(&self, w: &mut impl Writer) {
-        w.u8(OURS);
+        w.u8(TAG);
         let step: u8 = match &self.step {
             Step::Claims(_) => 1,
             Step::Acquire(_) => 2,
@@ -113,7 +117,7 @@ impl Encode for LockPayload {
             Step::Released(_) => 8,
             Step::Lost(_) => 9,
             Step::OtherPermits { .. } => 10,
-            Step::Ask { .. } => 11,
+            Step::Query { .. } => 11,
             Step::Status { .. } => 12,
         };
         w.u8(step);
@@ -135,7 +139,7 @@ impl Encode for LockPayload {
                 w.u64(*number);
                 w.u32(*permits);
             }
-            Step::Ask { number, name } => {
+            Step::Query { number, name } => {
                 w.u64(*number);
                 name.encode(w);
             }
@@ -149,9 +153,9 @@ impl Encode for LockPayload {
 
 impl Decode for LockPayload {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let kind = r.u8("payload of LOCK")?;
-        if kind != OURS {
-            return Err(r.error("payload of LOCK", DecodeErrorKind::BadTag(u32::from(kind))));
+        let kind = r.u8("LOCK payload")?;
+        if kind != TAG {
+            return Err(r.error("LOCK payload", DecodeErrorKind::BadTag(u32::from(kind))));
         }
         let step = r.u8("step")?;
         let creator = Uuid::decode(r)?;
@@ -176,7 +180,7 @@ impl Decode for LockPayload {
             8 => Step::Released(number(r)?),
             9 => Step::Lost(number(r)?),
             10 => Step::OtherPermits { number: number(r)?, permits: r.u32("permits")? },
-            11 => Step::Ask { number: number(r)?, name: LockName::decode(r)? },
+            11 => Step::Query { number: number(r)?, name: LockName::decode(r)? },
             12 => Step::Status { number: number(r)?, status: LockStatus::decode(r)? },
             n => return Err(r.error("step", DecodeErrorKind::BadTag(u32::from(n)))),
         };
@@ -189,9 +193,9 @@ impl Encode for Claim {
         w.u64(self.number);
         self.name.encode(w);
         let (state, value) = match self.state {
-            ClaimState::Waits { ticket } => (0, ticket.unwrap_or(0)),
-            ClaimState::NowOrNever => (1, 0),
-            ClaimState::Has { token } => (2, token),
+            ClaimState::Waiting { ticket } => (0, ticket.unwrap_or(0)),
+            ClaimState::NoWait => (1, 0),
+            ClaimState::Held { token } => (2, token),
         };
         w.u8(state);
         w.u64(value);
@@ -205,9 +209,9 @@ impl Decode for Claim {
         let state = r.u8("state")?;
         let value = r.u64("ticket or token")?;
         let state = match state {
-            0 => ClaimState::Waits { ticket: (value > 0).then_some(value) },
-            1 => ClaimState::NowOrNever,
-            2 => ClaimState::Has { token: value },
+            0 => ClaimState::Waiting { ticket: (value > 0).then_some(value) },
+            1 => ClaimState::NoWait,
+            2 => ClaimState::Held { token: value },
             n => return Err(r.error("state", DecodeErrorKind::BadTag(u32::from(n)))),
         };
         Ok(Claim { number, name, state })
@@ -255,12 +259,12 @@ impl Decode for LockStatus {
         for _ in 0..n {
             let (member, token) = (Uuid::decode(r)?, r.u64("token")?);
             let known_for = Duration::from_millis(r.u64("time")?);
-            let inherited = match r.u8("who granted it")? {
+            let inherited = match r.u8("inherited flag")? {
                 0 => false,
                 1 => true,
                 n => {
                     let why = DecodeErrorKind::BadTag(u32::from(n));
-                    return Err(r.error("who granted it", why));
+                    return Err(r.error("inherited flag", why));
                 }
             };
             holders.push(LockHolder { member, token, known_for, inherited });

@@ -1,7 +1,7 @@
-//! The keeper: who has what, who waits, in which order.
+//! The lock server, which tracks the holders and the queue of each lock.
 
 use super::payload::{Claim, ClaimState, LockPayload, Step};
-use super::{Asker, LockHolder, LockName, LockStatus, MOST_NAMED};
+use super::{LockHolder, LockName, LockStatus, MAX_LISTED_HOLDERS, Requester};
 use crate::types::capabilities;
 use crate::{Cx, Time, Uuid, View, ViewId};
 use alloc::collections::BTreeMap;
@@ -9,19 +9,22 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// Steps of a view that is not installed here yet. Claims that are dropped beyond come again.
-const MOST_EARLY: usize = 1_024;
-/// Grants and places in lines of one view; their numbers follow those of the view before.
-const PER_VIEW: u32 = 32;
+/// Maximum number of buffered messages for views that are not installed yet. Clients retransmit
+/// claims that are dropped beyond this limit.
+const MAX_EARLY: usize = 1_024;
+/// The number of low bits that count fencing tokens and queue positions within a view. The high
+/// bits are the view number, so values exceed those of earlier views.
+const VIEW_SHIFT: u32 = 32;
 
-/// What a keeper knows; of another member nothing.
+/// The server state. It holds no locks unless this member is the lock server.
 #[derive(Debug, Default)]
-pub(super) struct Keeping {
+pub(super) struct Server {
     view: Option<Arc<View>>,
     role: Role,
-    /// The last token or place in a line.
+    /// The last assigned fencing token or queue position.
     last: u64,
-    /// When what was granted here was granted, by token; of what is had the view after.
+    /// The times of this server's grants in the previous view, by fencing token. They are carried
+    /// over to the holders of the next view.
     granted_at: BTreeMap<u64, Time>,
     early: Vec<(Uuid, LockPayload)>,
     to_self: Vec<LockPayload>,
@@ -31,48 +34,48 @@ pub(super) struct Keeping {
 
 #[derive(Debug, Default)]
 enum Role {
-    /// Somebody else is the keeper, or nobody.
+    /// This member is not the lock server.
     #[default]
     None,
-    /// This member is, and these have not said what they have.
+    /// This member is the lock server and waits for the claims of `missing`.
     Collecting { missing: Vec<Uuid>, claims: Vec<(Uuid, Claim)> },
-    /// This member is.
-    Keeping(BTreeMap<Key, Entry>),
+    /// This member is the lock server and has all claims.
+    Active(BTreeMap<Key, Entry>),
 }
 
-/// Locks and semaphores are told apart by their kind, semaphores not by their number of permits.
+/// Whether the entry is a semaphore, and its name. The number of permits is not part of the key.
 type Key = (bool, String);
 
 #[derive(Debug)]
 struct Entry {
     permits: u32,
     holders: Vec<Holder>,
-    /// In the order in which they came.
-    line: BTreeMap<u64, Waiter>,
+    /// The waiters, by queue position.
+    queue: BTreeMap<u64, Waiter>,
 }
 
 #[derive(Debug)]
 struct Holder {
     token: u64,
-    asker: Asker,
-    /// This keeper knows it since then.
+    requester: Requester,
+    /// When this server learned of the grant.
     since: Time,
-    /// Another keeper granted it.
+    /// Whether another server made the grant.
     inherited: bool,
 }
 
 #[derive(Debug)]
 struct Waiter {
-    asker: Asker,
-    now_or_never: bool,
+    requester: Requester,
+    no_wait: bool,
 }
 
 fn key(name: &LockName) -> Key {
     (name.permits.is_some(), name.name.clone())
 }
 
-impl Keeping {
-    pub(super) fn take_own(&mut self) -> Vec<LockPayload> {
+impl Server {
+    pub(super) fn take_loopback(&mut self) -> Vec<LockPayload> {
         core::mem::take(&mut self.to_self)
     }
 
@@ -82,21 +85,21 @@ impl Keeping {
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let (mut held, mut waiting) = (0, 0);
-        if let Role::Keeping(table) = &self.role {
+        if let Role::Active(table) = &self.role {
             held = table.values().map(|e| e.holders.len() as u64).sum();
-            waiting = table.values().map(|e| e.line.len() as u64).sum();
+            waiting = table.values().map(|e| e.queue.len() as u64).sum();
         }
-        out("keeper_held", held);
-        out("keeper_waiting", waiting);
-        out("keeper_granted", self.granted);
-        out("keeper_conflicts", self.conflicts);
+        out("server_held", held);
+        out("server_waiting", waiting);
+        out("server_granted", self.granted);
+        out("server_conflicts", self.conflicts);
     }
 
     fn id(&self) -> Option<ViewId> {
         self.view.as_ref().map(|v| v.id)
     }
 
-    fn say(&mut self, to: Uuid, step: Step, cx: &mut Cx<'_>) {
+    fn send(&mut self, to: Uuid, step: Step, cx: &mut Cx<'_>) {
         let Some(view) = self.id() else { return };
         let payload = LockPayload { view, step };
         if to == cx.local() {
@@ -106,16 +109,16 @@ impl Keeping {
         }
     }
 
-    /// Whatever was known in the view before is told anew.
-    pub(super) fn install(&mut self, view: &Arc<View>, keeper: Option<Uuid>, cx: &mut Cx<'_>) {
+    /// Installs a view. Discards the lock table, which is rebuilt from the members' claims.
+    pub(super) fn install(&mut self, view: &Arc<View>, server: Option<Uuid>, cx: &mut Cx<'_>) {
         self.view = Some(Arc::clone(view));
         self.to_self.clear();
-        self.last = self.last.max(view.id.id << PER_VIEW);
-        if let Role::Keeping(table) = core::mem::take(&mut self.role) {
-            let ours = table.values().flat_map(|e| &e.holders).filter(|h| !h.inherited);
-            self.granted_at = ours.map(|h| (h.token, h.since)).collect();
+        self.last = self.last.max(view.id.id << VIEW_SHIFT);
+        if let Role::Active(table) = core::mem::take(&mut self.role) {
+            let own = table.values().flat_map(|e| &e.holders).filter(|h| !h.inherited);
+            self.granted_at = own.map(|h| (h.token, h.since)).collect();
         }
-        if keeper == Some(cx.local()) {
+        if server == Some(cx.local()) {
             let missing =
                 view.members.iter().copied().filter(|m| capabilities::locks(*m)).collect();
             self.role = Role::Collecting { missing, claims: Vec::new() };
@@ -132,7 +135,7 @@ impl Keeping {
     pub(super) fn receive(&mut self, from: Uuid, payload: LockPayload, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         if payload.view.id > view.id.id {
-            if self.early.len() < MOST_EARLY {
+            if self.early.len() < MAX_EARLY {
                 self.early.push((from, payload));
             }
             return;
@@ -147,15 +150,15 @@ impl Keeping {
                 self.pump(cx);
             }
             Step::Release(number) => {
-                if let Role::Keeping(table) = &mut self.role {
+                if let Role::Active(table) = &mut self.role {
                     release(table, (from, number));
-                    self.say(from, Step::Released(number), cx);
+                    self.send(from, Step::Released(number), cx);
                     self.pump(cx);
                 }
             }
-            Step::Ask { number, name } => {
+            Step::Query { number, name } => {
                 if let Some(status) = self.status(&name, cx) {
-                    self.say(from, Step::Status { number, status }, cx);
+                    self.send(from, Step::Status { number, status }, cx);
                 }
             }
             Step::Ready
@@ -169,33 +172,34 @@ impl Keeping {
         }
     }
 
-    /// Who has it; `None` while that is not known, or may not be true any more. Who asks asks again.
+    /// Returns the status of a lock, or `None` if it is unknown or may be stale. The client then
+    /// repeats its query.
     fn status(&self, name: &LockName, cx: &Cx<'_>) -> Option<LockStatus> {
-        let Role::Keeping(table) = &self.role else { return None };
+        let Role::Active(table) = &self.role else { return None };
         if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return None;
         }
         let Some(entry) = table.get(&key(name)) else { return Some(LockStatus::default()) };
         let mut holders: Vec<&Holder> = entry.holders.iter().collect();
         holders.sort_by_key(|h| h.token);
-        let told = |h: &Holder| LockHolder {
-            member: h.asker.0,
+        let describe = |h: &Holder| LockHolder {
+            member: h.requester.0,
             token: h.token,
             known_for: cx.now.since(h.since),
             inherited: h.inherited,
         };
         Some(LockStatus {
-            holders: holders.into_iter().take(MOST_NAMED).map(told).collect(),
+            holders: holders.into_iter().take(MAX_LISTED_HOLDERS).map(describe).collect(),
             held: entry.holders.len() as u32,
-            waiting: entry.line.len() as u32,
+            waiting: entry.queue.len() as u32,
         })
     }
 
     fn claims(&mut self, from: Uuid, list: Vec<Claim>, cx: &mut Cx<'_>) {
         match &mut self.role {
             Role::None => {}
-            // It has not heard that everybody is there.
-            Role::Keeping(_) => self.say(from, Step::Ready, cx),
+            // The client has not received `Ready`.
+            Role::Active(_) => self.send(from, Step::Ready, cx),
             Role::Collecting { missing, claims } => {
                 let Some(at) = missing.iter().position(|m| *m == from) else { return };
                 missing.swap_remove(at);
@@ -212,22 +216,22 @@ impl Keeping {
         }
     }
 
-    /// Everybody has said what it has.
+    /// Builds the lock table once all members have reported their claims.
     fn begin(&mut self, mut claims: Vec<(Uuid, Claim)>, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
-        self.role = Role::Keeping(BTreeMap::new());
-        // First what is held, and of that what was granted last: whoever granted it knew that the one
-        // before was gone. Then those that have a place in a line; then others.
+        self.role = Role::Active(BTreeMap::new());
+        // Held locks come first, latest grant first: the server that made it knew that the previous
+        // holder was gone. Waiters with a queue position follow, then all others.
         let rank = |m: Uuid| view.rank(m).unwrap_or(usize::MAX);
         claims.sort_by_key(|(from, c)| match c.state {
-            ClaimState::Has { token } => (0, u64::MAX - token, rank(*from), c.number),
-            ClaimState::Waits { ticket: Some(ticket) } => (1, ticket, rank(*from), c.number),
-            ClaimState::Waits { ticket: None } | ClaimState::NowOrNever => {
+            ClaimState::Held { token } => (0, u64::MAX - token, rank(*from), c.number),
+            ClaimState::Waiting { ticket: Some(ticket) } => (1, ticket, rank(*from), c.number),
+            ClaimState::Waiting { ticket: None } | ClaimState::NoWait => {
                 (2, 0, rank(*from), c.number)
             }
         });
         for m in view.members.iter().copied().filter(|m| capabilities::locks(*m)) {
-            self.say(m, Step::Ready, cx);
+            self.send(m, Step::Ready, cx);
         }
         for (from, claim) in claims {
             self.acquire(from, claim, cx);
@@ -236,10 +240,10 @@ impl Keeping {
         self.pump(cx);
     }
 
-    /// Whether something could be granted, and was not, as the view is not known to be the primary one.
-    pub(super) fn waits(&self) -> bool {
-        let Role::Keeping(table) = &self.role else { return false };
-        table.values().any(|e| !e.line.is_empty() && e.holders.len() < e.permits as usize)
+    /// Returns whether a grant is pending because the view is not known to be primary.
+    pub(super) fn is_waiting(&self) -> bool {
+        let Role::Active(table) = &self.role else { return false };
+        table.values().any(|e| !e.queue.is_empty() && e.holders.len() < e.permits as usize)
     }
 
     fn next(&mut self) -> u64 {
@@ -247,97 +251,98 @@ impl Keeping {
         self.last
     }
 
-    /// Somebody has it, or wants it.
+    /// Enters a claim in the table, as a holder or a waiter.
     fn acquire(&mut self, from: Uuid, claim: Claim, cx: &mut Cx<'_>) {
         let Claim { number, name, state } = claim;
         let permits = name.permits.unwrap_or(1);
-        let place = match state {
-            ClaimState::Waits { ticket: Some(ticket) } => ticket,
-            ClaimState::Has { token } => token,
-            ClaimState::Waits { ticket: None } | ClaimState::NowOrNever => self.next(),
+        let position = match state {
+            ClaimState::Waiting { ticket: Some(ticket) } => ticket,
+            ClaimState::Held { token } => token,
+            ClaimState::Waiting { ticket: None } | ClaimState::NoWait => self.next(),
         };
-        // What comes next is higher, whatever a member claims; but nobody can use the numbers up.
-        let highest_of_view = ((self.last >> PER_VIEW) << PER_VIEW) | u64::from(u32::MAX >> 1);
-        self.last = self.last.max(place.min(highest_of_view));
-        let Role::Keeping(table) = &mut self.role else { return };
+        // Later values must exceed any claimed value. The cap keeps a claim from exhausting the
+        // range.
+        let highest_of_view = ((self.last >> VIEW_SHIFT) << VIEW_SHIFT) | u64::from(u32::MAX >> 1);
+        self.last = self.last.max(position.min(highest_of_view));
+        let Role::Active(table) = &mut self.role else { return };
         let entry = table.entry(key(&name)).or_insert_with(|| Entry {
             permits,
             holders: Vec::new(),
-            line: BTreeMap::new(),
+            queue: BTreeMap::new(),
         });
         if entry.permits != permits {
             let permits = entry.permits;
             let step = match state {
-                ClaimState::Has { .. } => Step::Lost(number),
-                ClaimState::Waits { .. } | ClaimState::NowOrNever => {
+                ClaimState::Held { .. } => Step::Lost(number),
+                ClaimState::Waiting { .. } | ClaimState::NoWait => {
                     Step::OtherPermits { number, permits }
                 }
             };
-            return self.say(from, step, cx);
+            return self.send(from, step, cx);
         }
-        let asker = (from, number);
+        let requester = (from, number);
         match state {
-            ClaimState::Has { token } if entry.holders.len() < permits as usize => {
-                let ours = self.granted_at.get(&token).copied();
-                let (since, inherited) = (ours.unwrap_or(cx.now), ours.is_none());
-                entry.holders.push(Holder { token, asker, since, inherited });
+            ClaimState::Held { token } if entry.holders.len() < permits as usize => {
+                let own = self.granted_at.get(&token).copied();
+                let (since, inherited) = (own.unwrap_or(cx.now), own.is_none());
+                entry.holders.push(Holder { token, requester, since, inherited });
             }
-            ClaimState::Has { .. } => {
+            ClaimState::Held { .. } => {
                 self.conflicts += 1;
-                self.say(from, Step::Lost(number), cx);
+                self.send(from, Step::Lost(number), cx);
             }
-            ClaimState::Waits { .. } | ClaimState::NowOrNever => {
-                let now_or_never = state == ClaimState::NowOrNever;
-                let free = (place..).find(|p| !entry.line.contains_key(p)).unwrap_or(place);
-                entry.line.insert(free, Waiter { asker, now_or_never });
-                if state == (ClaimState::Waits { ticket: None }) {
-                    self.say(from, Step::Queued { number, ticket: free }, cx);
+            ClaimState::Waiting { .. } | ClaimState::NoWait => {
+                let no_wait = state == ClaimState::NoWait;
+                let free = (position..).find(|p| !entry.queue.contains_key(p)).unwrap_or(position);
+                entry.queue.insert(free, Waiter { requester, no_wait });
+                if state == (ClaimState::Waiting { ticket: None }) {
+                    self.send(from, Step::Queued { number, ticket: free }, cx);
                 }
             }
         }
     }
 
-    /// Grants what is free, in the order in which it was asked for.
+    /// Grants free locks and permits in queue order.
     pub(super) fn pump(&mut self, cx: &mut Cx<'_>) {
         if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
-        let Role::Keeping(table) = &mut self.role else { return };
-        let mut said = Vec::new();
+        let Role::Active(table) = &mut self.role else { return };
+        let mut replies = Vec::new();
         for entry in table.values_mut() {
             while entry.holders.len() < entry.permits as usize
-                && let Some((_, waiter)) = entry.line.pop_first()
+                && let Some((_, waiter)) = entry.queue.pop_first()
             {
                 self.last += 1;
                 self.granted += 1;
                 entry.holders.push(Holder {
                     token: self.last,
-                    asker: waiter.asker,
+                    requester: waiter.requester,
                     since: cx.now,
                     inherited: false,
                 });
-                let (to, number) = waiter.asker;
-                said.push((to, Step::Granted { number, token: self.last }));
+                let (to, number) = waiter.requester;
+                replies.push((to, Step::Granted { number, token: self.last }));
             }
-            entry.line.retain(|_, w| {
-                if w.now_or_never {
-                    said.push((w.asker.0, Step::Busy(w.asker.1)));
+            entry.queue.retain(|_, w| {
+                if w.no_wait {
+                    replies.push((w.requester.0, Step::Busy(w.requester.1)));
                 }
-                !w.now_or_never
+                !w.no_wait
             });
         }
-        table.retain(|_, e| !e.holders.is_empty() || !e.line.is_empty());
-        for (to, step) in said {
-            self.say(to, step, cx);
+        table.retain(|_, e| !e.holders.is_empty() || !e.queue.is_empty());
+        for (to, step) in replies {
+            self.send(to, step, cx);
         }
     }
 }
 
-/// `asker` neither has it nor waits for it any more.
-fn release(table: &mut BTreeMap<Key, Entry>, asker: Asker) {
+/// Removes `requester` from all holders and queues.
+fn release(table: &mut BTreeMap<Key, Entry>, requester: Requester) {
     for entry in table.values_mut() {
-        entry.holders.retain(|h| h.asker != asker);
-        entry.line.retain(|_, w| w.asker != asker);
+        entry.holders.retain(|h| h.requester != requester);
+        entry.queue.retain(|_, w| w.requester != requester);
     }
-    table.retain(|_, e| !e.holders.is_empty() || !e.line.is_empty());
+    table.retain(|_, e| !e.holders.is_empty() || !e.queue.is_empty());
 }

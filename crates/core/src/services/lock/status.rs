@@ -1,54 +1,58 @@
-//! Who has a lock: the half of who asks. What the keeper answers was true when it answered; nothing
-//! is kept, and a question is put again until it is answered or its time is over.
+//! The client's side of lock status queries.
+//!
+//! A status is accurate as of the server's response and is not cached. A query is repeated until
+//! the server responds or the query times out.
 
 use super::payload::Step;
-use super::{GetStatus, LockFailure, LockName, LockStatus, Number};
+use super::{GetStatus, LockFailure, LockName, LockStatus, RequestId};
 use crate::{Cx, OpId, SendToken, Time};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The questions that are not answered.
+/// The pending queries.
 #[derive(Debug, Default)]
-pub(super) struct Asking {
-    last: Number,
-    open: BTreeMap<Number, Question>,
+pub(super) struct Queries {
+    last: RequestId,
+    open: BTreeMap<RequestId, PendingQuery>,
 }
 
 #[derive(Debug)]
-struct Question {
+struct PendingQuery {
     op: OpId,
     token: SendToken,
     name: LockName,
     until: Time,
 }
 
-impl Asking {
+impl Queries {
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// A question; what to say to the keeper.
+    /// Registers a query and returns the message for the server.
     pub(super) fn ask(&mut self, op: OpId, name: &LockName, until: Time, cx: &mut Cx<'_>) -> Step {
         self.last += 1;
-        let question = Question { op, token: cx.app_token(op), name: name.clone(), until };
-        self.open.insert(self.last, question);
-        Step::Ask { number: self.last, name: name.clone() }
+        let query = PendingQuery { op, token: cx.app_token(op), name: name.clone(), until };
+        self.open.insert(self.last, query);
+        Step::Query { number: self.last, name: name.clone() }
     }
 
-    /// All that was asked, to be said again.
-    pub(super) fn again(&self) -> Vec<Step> {
-        let step =
-            |(number, q): (&Number, &Question)| Step::Ask { number: *number, name: q.name.clone() };
+    /// Returns the messages of all pending queries, for retransmission.
+    pub(super) fn retry(&self) -> Vec<Step> {
+        let step = |(number, q): (&RequestId, &PendingQuery)| Step::Query {
+            number: *number,
+            name: q.name.clone(),
+        };
         self.open.iter().map(step).collect()
     }
 
-    pub(super) fn answered(&mut self, number: Number, status: LockStatus, cx: &mut Cx<'_>) {
+    pub(super) fn answered(&mut self, number: RequestId, status: LockStatus, cx: &mut Cx<'_>) {
         if let Some(q) = self.open.remove(&number) {
             cx.complete::<GetStatus>(q.token, Ok(status));
         }
     }
 
-    /// Ends those whose call it is.
+    /// Cancels the query of operation `op`. Returns whether there was one.
     pub(super) fn withdraw(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
         self.end(|q| q.op == op, &LockFailure::Withdrawn, cx)
     }
@@ -66,11 +70,17 @@ impl Asking {
         self.open.values().map(|q| q.until).min()
     }
 
-    fn end(&mut self, is: impl Fn(&Question) -> bool, why: &LockFailure, cx: &mut Cx<'_>) -> bool {
-        let over: Vec<Number> = self.open.iter().filter(|(_, q)| is(q)).map(|(n, _)| *n).collect();
-        for q in over.iter().filter_map(|n| self.open.remove(n)) {
+    fn end(
+        &mut self,
+        is: impl Fn(&PendingQuery) -> bool,
+        why: &LockFailure,
+        cx: &mut Cx<'_>,
+    ) -> bool {
+        let ended: Vec<RequestId> =
+            self.open.iter().filter(|(_, q)| is(q)).map(|(n, _)| *n).collect();
+        for q in ended.iter().filter_map(|n| self.open.remove(n)) {
             cx.complete::<GetStatus>(q.token, Err(why.clone()));
         }
-        !over.is_empty()
+        !ended.is_empty()
     }
 }

@@ -1,4 +1,4 @@
-//! Locks at several members on a network without delay, with everything lost that a test names.
+//! Tests of LOCK with several members on a zero-delay network with scripted message loss.
 
 use super::payload::{Claim, ClaimState, LockPayload, Step};
 use super::*;
@@ -16,9 +16,9 @@ const SECOND: Duration = Duration::from_secs(1);
 
 type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
-/// What came of a call.
+/// The result of an operation, or the loss of its lock.
 #[derive(Clone, Debug, PartialEq)]
-enum Told {
+enum Outcome {
     Locked(Result<u64, LockFailure>),
     Unlocked(Result<(), LockFailure>),
     Lost(LockLoss),
@@ -27,7 +27,7 @@ enum Told {
 
 struct Locks {
     members: Vec<Solo>,
-    told: Vec<Vec<(OpId, Told)>>,
+    outcomes: Vec<Vec<(OpId, Outcome)>>,
     lose: Loss,
     last_op: u64,
 }
@@ -37,7 +37,7 @@ fn lock(name: &str) -> LockName {
 }
 
 impl Locks {
-    /// Members 0 to `n` - 1 in view 1.
+    /// Creates members `0..n` in view 1.
     fn new(n: u64) -> Self {
         let layers = || -> Vec<Box<dyn Protocol>> {
             [
@@ -48,8 +48,8 @@ impl Locks {
         };
         let id = |n: u64| capabilities::tagged(n << 32, n, capabilities::LOCKS);
         let members: Vec<Solo> = (1..=n).map(|i| Solo::topped(i, id(i), layers())).collect();
-        let told = members.iter().map(|_| Vec::new()).collect();
-        let mut g = Self { members, told, lose: Box::new(|_, _, _| false), last_op: 0 };
+        let outcomes = members.iter().map(|_| Vec::new()).collect();
+        let mut g = Self { members, outcomes, lose: Box::new(|_, _, _| false), last_op: 0 };
         let all: Vec<usize> = (0..n as usize).collect();
         g.install(1, &all);
         g
@@ -59,27 +59,27 @@ impl Locks {
         self.members[i].stack.local()
     }
 
-    fn view(&self, number: u64, who: &[usize]) -> View {
-        let ids: Vec<Uuid> = who.iter().map(|i| self.id(*i)).collect();
+    fn view(&self, number: u64, indices: &[usize]) -> View {
+        let ids: Vec<Uuid> = indices.iter().map(|i| self.id(*i)).collect();
         View::new(number, ids[0], ids)
     }
 
-    fn install(&mut self, number: u64, who: &[usize]) {
-        let view = self.view(number, who);
-        self.install_view(view, who);
+    fn install(&mut self, number: u64, indices: &[usize]) {
+        let view = self.view(number, indices);
+        self.install_view(view, indices);
     }
 
-    fn install_view(&mut self, view: View, who: &[usize]) {
+    fn install_view(&mut self, view: View, indices: &[usize]) {
         let view = Arc::new(view);
-        for i in who {
+        for i in indices {
             self.members[*i].install(Arc::clone(&view));
         }
         self.step();
     }
 
-    fn merge(&mut self, number: u64, parts: &[&[usize]]) {
-        let all: Vec<usize> = parts.concat();
-        let subgroups = parts.iter().map(|p| self.view(number - 1, p)).collect();
+    fn merge(&mut self, number: u64, partitions: &[&[usize]]) {
+        let all: Vec<usize> = partitions.concat();
+        let subgroups = partitions.iter().map(|p| self.view(number - 1, p)).collect();
         let view = View { subgroups, ..self.view(number, &all) };
         self.install_view(view, &all);
     }
@@ -115,11 +115,11 @@ impl Locks {
         op
     }
 
-    /// What was answered at once.
+    /// Queries the status and expects an immediate response.
     fn status(&mut self, i: usize) -> LockStatus {
         let op = self.ask(i, SECOND);
         match self.last(i, op) {
-            Some(Told::Status(Ok(status))) => status,
+            Some(Outcome::Status(Ok(status))) => status,
             other => panic!("{other:?}"),
         }
     }
@@ -135,19 +135,19 @@ impl Locks {
     }
 
     fn drain(&mut self) {
-        for (member, told) in self.members.iter_mut().zip(&mut self.told) {
-            for ev in member.told() {
-                told.extend(match ev {
+        for (member, outcomes) in self.members.iter_mut().zip(&mut self.outcomes) {
+            for ev in member.app_events() {
+                outcomes.extend(match ev {
                     AppEvent::Resolved { op, result: OpResult::Service(r) } => {
-                        let result = r.get().cloned().map(Told::Locked);
-                        let result = result.or(r.get().cloned().map(Told::Unlocked));
-                        Some((op, result.or(r.take().map(Told::Status)).expect("a lock result")))
+                        let result = r.get().cloned().map(Outcome::Locked);
+                        let result = result.or(r.get().cloned().map(Outcome::Unlocked));
+                        Some((op, result.or(r.take().map(Outcome::Status)).expect("a lock result")))
                     }
                     AppEvent::Resolved { op, result: OpResult::Refused(why) } => {
-                        Some((op, Told::Locked(Err(why.into()))))
+                        Some((op, Outcome::Locked(Err(why.into()))))
                     }
                     AppEvent::Notice(notice) => {
-                        notice.body.take().map(|LockLost { hold, why }| (hold, Told::Lost(why)))
+                        notice.body.take().map(|LockLost { hold, why }| (hold, Outcome::Lost(why)))
                     }
                     _ => None,
                 });
@@ -155,14 +155,14 @@ impl Locks {
         }
     }
 
-    /// What was told of a call last.
-    fn last(&self, i: usize, op: OpId) -> Option<Told> {
-        self.told[i].iter().rev().find(|(o, _)| *o == op).map(|(_, t)| t.clone())
+    /// Returns the latest outcome of operation `op` at member `i`.
+    fn last(&self, i: usize, op: OpId) -> Option<Outcome> {
+        self.outcomes[i].iter().rev().find(|(o, _)| *o == op).map(|(_, t)| t.clone())
     }
 
     fn token(&self, i: usize, op: OpId) -> Option<u64> {
         match self.last(i, op) {
-            Some(Told::Locked(Ok(token))) => Some(token),
+            Some(Outcome::Locked(Ok(token))) => Some(token),
             _ => None,
         }
     }
@@ -188,23 +188,23 @@ impl Locks {
 }
 
 #[test]
-fn one_has_it_and_the_others_get_it_in_the_order_in_which_they_asked() {
+fn lock_is_exclusive_and_granted_in_request_order() {
     let mut g = Locks::new(4);
     let holds: Vec<(usize, OpId)> = [2, 0, 3, 1].map(|i| (i, g.lock(i))).into();
     let mut before = 0;
     for (at, (i, op)) in holds.iter().enumerate() {
-        let token = g.token(*i, *op).expect("it is the next");
-        assert!(token > before, "tokens grow");
+        let token = g.token(*i, *op).expect("the next waiter holds the lock");
+        assert!(token > before, "fencing tokens increase");
         before = token;
-        assert!(holds[at + 1..].iter().all(|(j, o)| g.last(*j, *o).is_none()), "one has it");
+        assert!(holds[at + 1..].iter().all(|(j, o)| g.last(*j, *o).is_none()), "only one holder");
         let release = g.unlock(*i, *op);
-        assert_eq!(g.last(*i, release), Some(Told::Unlocked(Ok(()))));
+        assert_eq!(g.last(*i, release), Some(Outcome::Unlocked(Ok(()))));
     }
-    assert_eq!((g.gauge(0, "keeper_held"), g.gauge(0, "keeper_waiting")), (0, 0));
+    assert_eq!((g.gauge(0, "server_held"), g.gauge(0, "server_waiting")), (0, 0));
 }
 
 #[test]
-fn locks_of_other_names_have_nothing_to_do_with_it() {
+fn locks_with_different_names_are_independent() {
     let mut g = Locks::new(2);
     let a = g.acquire(0, lock("a"), None);
     let b = g.acquire(1, lock("b"), None);
@@ -212,64 +212,64 @@ fn locks_of_other_names_have_nothing_to_do_with_it() {
 }
 
 #[test]
-fn what_cannot_be_had_at_once_is_refused_to_who_does_not_wait() {
+fn non_waiting_acquire_fails_if_lock_is_held() {
     let mut g = Locks::new(3);
     let first = g.acquire(1, lock("l"), Some(Duration::ZERO));
     assert!(g.token(1, first).is_some());
     let second = g.acquire(2, lock("l"), Some(Duration::ZERO));
-    assert_eq!(g.last(2, second), Some(Told::Locked(Err(LockFailure::Taken))));
+    assert_eq!(g.last(2, second), Some(Outcome::Locked(Err(LockFailure::Taken))));
 }
 
 #[test]
-fn a_wait_ends_at_its_deadline_and_is_granted_to_nobody_later() {
+fn timed_out_acquire_is_not_granted_later() {
     let mut g = Locks::new(3);
-    let has = g.lock(1);
+    let held = g.lock(1);
     let op = g.acquire(2, lock("l"), Some(5 * SECOND));
     g.run(5 * SECOND - Duration::from_millis(1));
     assert_eq!(g.last(2, op), None);
     g.run(Duration::from_millis(1));
-    assert_eq!(g.last(2, op), Some(Told::Locked(Err(LockFailure::TimedOut))));
-    g.unlock(1, has);
-    assert_eq!((g.gauge(0, "keeper_held"), g.gauge(0, "keeper_waiting")), (0, 0));
+    assert_eq!(g.last(2, op), Some(Outcome::Locked(Err(LockFailure::TimedOut))));
+    g.unlock(1, held);
+    assert_eq!((g.gauge(0, "server_held"), g.gauge(0, "server_waiting")), (0, 0));
 }
 
 #[test]
-fn who_gives_up_waiting_is_passed_over() {
+fn cancelled_waiter_is_skipped() {
     let mut g = Locks::new(3);
-    let (has, waits, next) = (g.lock(0), g.lock(1), g.lock(2));
-    g.submit(1, Command::Cancel(waits));
-    assert_eq!(g.last(1, waits), Some(Told::Locked(Err(LockFailure::Withdrawn))));
-    g.unlock(0, has);
+    let (held, waiter, next) = (g.lock(0), g.lock(1), g.lock(2));
+    g.submit(1, Command::Cancel(waiter));
+    assert_eq!(g.last(1, waiter), Some(Outcome::Locked(Err(LockFailure::Withdrawn))));
+    g.unlock(0, held);
     assert!(g.token(2, next).is_some());
 }
 
 #[test]
-fn the_next_one_gets_what_a_dead_holder_had() {
+fn lock_of_crashed_holder_passes_to_next_waiter() {
     let mut g = Locks::new(3);
-    let has = g.lock(2);
-    let waits = g.lock(1);
-    let before = g.token(2, has).expect("it has it");
+    let held = g.lock(2);
+    let waiter = g.lock(1);
+    let before = g.token(2, held).expect("the lock is held");
     g.install(2, &[0, 1]);
-    assert!(g.token(1, waits).is_some_and(|t| t > before));
+    assert!(g.token(1, waiter).is_some_and(|t| t > before));
 }
 
 #[test]
-fn the_holder_keeps_it_when_the_keeper_dies_and_so_does_the_line() {
+fn holder_and_queue_survive_server_crash() {
     let mut g = Locks::new(4);
-    let (has, second, third) = (g.lock(3), g.lock(2), g.lock(1));
-    let before = g.token(3, has).expect("it has it");
+    let (held, second, third) = (g.lock(3), g.lock(2), g.lock(1));
+    let before = g.token(3, held).expect("the lock is held");
     g.install(2, &[1, 2, 3]);
-    assert_eq!(g.last(3, has), Some(Told::Locked(Ok(before))), "nothing is lost");
+    assert_eq!(g.last(3, held), Some(Outcome::Locked(Ok(before))), "the lock is retained");
     assert_eq!((g.last(2, second), g.last(1, third)), (None, None));
-    g.unlock(3, has);
-    assert!(g.token(2, second).is_some_and(|t| t > before), "who came first");
+    g.unlock(3, held);
+    assert!(g.token(2, second).is_some_and(|t| t > before), "the first waiter is granted");
     assert_eq!(g.last(1, third), None);
 }
 
 #[test]
-fn a_new_keeper_waits_for_what_everybody_has() {
+fn new_lock_server_waits_for_all_claims() {
     let mut g = Locks::new(3);
-    let has = g.lock(2);
+    let held = g.lock(2);
     let (b, c) = (g.id(1), g.id(2));
     g.lose = Box::new(move |from, to, _| (from, to) == (c, b));
     g.install(2, &[1, 2]);
@@ -277,13 +277,13 @@ fn a_new_keeper_waits_for_what_everybody_has() {
     assert_eq!(g.last(1, op), None);
     g.lose = Box::new(|_, _, _| false);
     g.run(2 * SECOND);
-    assert_eq!(g.last(1, op), None, "it is had by the other");
-    g.unlock(2, has);
+    assert_eq!(g.last(1, op), None, "the other member holds the lock");
+    g.unlock(2, held);
     assert!(g.token(1, op).is_some());
 }
 
 #[test]
-fn what_a_keeper_of_another_view_granted_is_not_had() {
+fn grant_from_another_view_is_ignored() {
     let mut g = Locks::new(3);
     let (a, c) = (g.id(0), g.id(2));
     g.lose = Box::new(move |from, to, _| (from, to) == (a, c));
@@ -292,7 +292,7 @@ fn what_a_keeper_of_another_view_granted_is_not_had() {
     g.lose = Box::new(|_, _, _| false);
     let old = LockPayload { view: g.view(1, &[0]).id, step: Step::Granted { number: 1, token: 1 } };
     g.install(2, &[1, 2]);
-    let of_new = g.token(2, op).expect("the new keeper grants it");
+    let of_new = g.token(2, op).expect("the new server grants the lock");
     let mut m = old.message(c);
     m.src = Some(a.into());
     g.members[2].arrive(0, m);
@@ -301,112 +301,112 @@ fn what_a_keeper_of_another_view_granted_is_not_had() {
 }
 
 #[test]
-fn in_a_merge_the_larger_part_keeps_what_it_has_and_the_other_is_told() {
+fn smaller_partition_loses_its_locks_in_a_merge() {
     let mut g = Locks::new(5);
     g.install(2, &[0, 1]);
     g.install(2, &[2, 3, 4]);
     let (small, large) = (g.lock(1), g.lock(4));
-    assert!(g.token(1, small).is_some() && g.token(4, large).is_some(), "one in each part");
+    assert!(g.token(1, small).is_some() && g.token(4, large).is_some(), "one holder per partition");
     let highest = g.token(1, small).max(g.token(4, large));
-    let waits = g.lock(3);
+    let waiter = g.lock(3);
     g.merge(4, &[&[0, 1], &[2, 3, 4]]);
-    assert_eq!(g.last(1, small), Some(Told::Lost(LockLoss::Merged)));
+    assert_eq!(g.last(1, small), Some(Outcome::Lost(LockLoss::Merged)));
     assert!(g.token(4, large).is_some());
     g.unlock(4, large);
-    assert!(g.token(3, waits) > highest, "above those of both parts");
+    assert!(g.token(3, waiter) > highest, "the token exceeds those of both partitions");
 }
 
 #[test]
-fn outside_the_primary_view_nothing_is_granted_and_what_was_had_is_lost_in_time() {
+fn locks_expire_and_are_refused_outside_primary_view() {
     let mut g = Locks::new(3);
     (0..3).for_each(|i| g.claim(i, PrimaryStatus::Yes, 3 * SECOND));
-    let has = g.lock(2);
-    assert!(g.token(2, has).is_some());
-    // C is cut off; it trusts its view until its lease is over.
+    let held = g.lock(2);
+    assert!(g.token(2, held).is_some());
+    // Member 2 is cut off. It trusts its view until its lease expires.
     g.lose = Box::new(|_, _, _| true);
     g.run(3 * SECOND - Duration::from_millis(1));
-    assert!(g.token(2, has).is_some());
+    assert!(g.token(2, held).is_some());
     g.run(Duration::from_millis(1));
-    assert_eq!(g.last(2, has), Some(Told::Lost(LockLoss::NotPrimary)));
+    assert_eq!(g.last(2, held), Some(Outcome::Lost(LockLoss::NotPrimary)));
     g.claim(2, PrimaryStatus::No, Duration::ZERO);
     let refused = g.lock(2);
-    assert_eq!(g.last(2, refused), Some(Told::Locked(Err(LockFailure::NotPrimary))));
+    assert_eq!(g.last(2, refused), Some(Outcome::Locked(Err(LockFailure::NotPrimary))));
 }
 
 #[test]
-fn a_holder_that_stood_still_learns_of_its_loss_before_it_says_that_it_has_it() {
+fn paused_holder_loses_lock_before_claiming_it() {
     let mut g = Locks::new(3);
     (0..3).for_each(|i| g.claim(i, PrimaryStatus::Yes, 3 * SECOND));
-    let has = g.lock(2);
+    let held = g.lock(2);
     g.members[2].now += 10 * SECOND;
     g.install(2, &[0, 1, 2]);
-    assert_eq!(g.last(2, has), Some(Told::Lost(LockLoss::NotPrimary)));
+    assert_eq!(g.last(2, held), Some(Outcome::Lost(LockLoss::NotPrimary)));
     (0..3).for_each(|i| g.claim(i, PrimaryStatus::Yes, 3 * SECOND));
     let next = g.lock(1);
     assert!(g.token(1, next).is_some());
 }
 
 #[test]
-fn a_grant_waits_until_the_view_is_known_to_be_the_primary_one() {
+fn grant_waits_until_view_is_known_to_be_primary() {
     let mut g = Locks::new(2);
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Unknown, Duration::ZERO));
     let op = g.lock(1);
     assert_eq!(g.last(1, op), None);
     g.claim(0, PrimaryStatus::Yes, 60 * SECOND);
-    assert_eq!(g.last(1, op), None, "the keeper knows, the member does not");
+    assert_eq!(g.last(1, op), None, "only the server knows that the view is primary");
     g.claim(1, PrimaryStatus::Yes, 60 * SECOND);
     assert!(g.token(1, op).is_some());
 }
 
 #[test]
-fn as_many_as_there_are_permits_have_a_semaphore() {
+fn semaphore_holders_are_limited_to_its_permits() {
     let mut g = Locks::new(3);
     let of = |permits| LockName { name: "s".into(), permits: Some(permits) };
-    let has: Vec<(usize, OpId)> = [0, 1].map(|i| (i, g.acquire(i, of(2), None))).into();
-    let waits = g.acquire(2, of(2), None);
-    assert!(has.iter().all(|(i, op)| g.token(*i, *op).is_some()));
-    assert_eq!(g.last(2, waits), None);
+    let held: Vec<(usize, OpId)> = [0, 1].map(|i| (i, g.acquire(i, of(2), None))).into();
+    let waiter = g.acquire(2, of(2), None);
+    assert!(held.iter().all(|(i, op)| g.token(*i, *op).is_some()));
+    assert_eq!(g.last(2, waiter), None);
     let other = g.acquire(2, of(3), None);
-    let told = LockFailure::OtherPermits { permits: 2 };
-    assert_eq!(g.last(2, other), Some(Told::Locked(Err(told))));
-    g.unlock(has[1].0, has[1].1);
-    assert!(g.token(2, waits).is_some());
+    let failure = LockFailure::OtherPermits { permits: 2 };
+    assert_eq!(g.last(2, other), Some(Outcome::Locked(Err(failure))));
+    g.unlock(held[1].0, held[1].1);
+    assert!(g.token(2, waiter).is_some());
 }
 
 #[test]
-fn what_is_not_had_is_not_given_back_and_closing_loses_everything() {
+fn unheld_release_fails_and_close_loses_all_locks() {
     let mut g = Locks::new(2);
-    let (has, waits) = (g.lock(1), g.lock(1));
+    let (held, waiter) = (g.lock(1), g.lock(1));
     let wrong = g.unlock(1, OpId(999));
-    assert_eq!(g.last(1, wrong), Some(Told::Unlocked(Err(LockFailure::NotHeld))));
+    assert_eq!(g.last(1, wrong), Some(Outcome::Unlocked(Err(LockFailure::NotHeld))));
     g.submit(1, Command::Disconnect);
-    assert_eq!(g.last(1, has), Some(Told::Lost(LockLoss::Closed)));
-    assert_eq!(g.last(1, waits), Some(Told::Locked(Err(LockFailure::Closed))));
+    assert_eq!(g.last(1, held), Some(Outcome::Lost(LockLoss::Closed)));
+    assert_eq!(g.last(1, waiter), Some(Outcome::Locked(Err(LockFailure::Closed))));
 }
 
 #[test]
-fn everybody_can_ask_who_has_it_since_when_and_how_many_wait() {
+fn status_reports_holder_age_and_waiters() {
     let mut g = Locks::new(4);
-    assert_eq!(g.status(3), LockStatus::default(), "nobody");
-    let has = g.lock(2);
+    assert_eq!(g.status(3), LockStatus::default(), "no holder");
+    let held = g.lock(2);
     g.run(5 * SECOND);
-    let (waits, _) = (g.lock(1), g.lock(3));
+    let (waiter, _) = (g.lock(1), g.lock(3));
     for i in 0..4 {
         let status = g.status(i);
-        let token = g.token(2, has).expect("it has it");
+        let token = g.token(2, held).expect("the lock is held");
         let known_for = 5 * SECOND;
         let holder = LockHolder { member: g.id(2), token, known_for, inherited: false };
         assert_eq!(status, LockStatus { holders: [holder].into(), held: 1, waiting: 2 });
     }
-    g.unlock(2, has);
+    g.unlock(2, held);
     let status = g.status(0);
     assert_eq!((status.holders[0].member, status.waiting), (g.id(1), 1));
-    assert_eq!(g.token(1, waits), Some(status.holders[0].token));
+    assert_eq!(g.token(1, waiter), Some(status.holders[0].token));
     assert_eq!(status.holders[0].known_for, Duration::ZERO);
 }
 
 #[test]
-fn a_keeper_knows_since_when_over_views_and_a_new_one_says_that_it_was_before() {
+fn grant_age_survives_views_until_the_server_changes() {
     let mut g = Locks::new(3);
     g.lock(2);
     g.run(5 * SECOND);
@@ -421,7 +421,7 @@ fn a_keeper_knows_since_when_over_views_and_a_new_one_says_that_it_was_before() 
 }
 
 #[test]
-fn a_question_is_put_again_until_it_is_answered_or_its_time_is_over() {
+fn status_query_is_retried_until_response_or_timeout() {
     let mut g = Locks::new(3);
     let (a, c) = (g.id(0), g.id(2));
     g.lose = Box::new(move |from, to, _| (from, to) == (c, a));
@@ -429,13 +429,13 @@ fn a_question_is_put_again_until_it_is_answered_or_its_time_is_over() {
     g.run(3 * SECOND - Duration::from_millis(1));
     assert_eq!((g.last(2, short), g.last(2, long)), (None, None));
     g.run(Duration::from_millis(1));
-    assert_eq!(g.last(2, short), Some(Told::Status(Err(LockFailure::NoAnswer))));
+    assert_eq!(g.last(2, short), Some(Outcome::Status(Err(LockFailure::NoAnswer))));
     let next = g.ask(2, 60 * SECOND);
     g.lose = Box::new(|_, _, _| false);
     g.run(2 * SECOND);
-    let free = Some(Told::Status(Ok(LockStatus::default())));
+    let free = Some(Outcome::Status(Ok(LockStatus::default())));
     assert_eq!((g.last(2, long), g.last(2, next)), (free.clone(), free.clone()));
-    // The next keeper answers once it knows what everybody has.
+    // The next server responds once it has all claims.
     g.lose = Box::new(move |from, to, _| (from, to) == (c, a));
     let at_next = g.ask(2, 60 * SECOND);
     g.install(2, &[1, 2]);
@@ -443,42 +443,45 @@ fn a_question_is_put_again_until_it_is_answered_or_its_time_is_over() {
 }
 
 #[test]
-fn outside_the_primary_view_nobody_says_who_has_it() {
+fn status_query_requires_primary_view() {
     let mut g = Locks::new(2);
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Unknown, Duration::ZERO));
-    let (waits, given_up) = (g.ask(1, 60 * SECOND), g.ask(1, 60 * SECOND));
-    assert_eq!(g.last(1, waits), None, "the keeper cannot know");
-    g.submit(1, Command::Cancel(given_up));
-    assert_eq!(g.last(1, given_up), Some(Told::Status(Err(LockFailure::Withdrawn))));
+    let (waiter, cancelled) = (g.ask(1, 60 * SECOND), g.ask(1, 60 * SECOND));
+    assert_eq!(g.last(1, waiter), None, "the server's view is not known to be primary");
+    g.submit(1, Command::Cancel(cancelled));
+    assert_eq!(g.last(1, cancelled), Some(Outcome::Status(Err(LockFailure::Withdrawn))));
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Yes, 60 * SECOND));
-    assert_eq!(g.last(1, waits), Some(Told::Status(Ok(LockStatus::default()))));
+    assert_eq!(g.last(1, waiter), Some(Outcome::Status(Ok(LockStatus::default()))));
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Unknown, Duration::ZERO));
     let refused = g.ask(1, 60 * SECOND);
     g.claim(1, PrimaryStatus::No, Duration::ZERO);
-    assert_eq!(g.last(1, refused), Some(Told::Status(Err(LockFailure::NotPrimary))));
+    assert_eq!(g.last(1, refused), Some(Outcome::Status(Err(LockFailure::NotPrimary))));
     let at_once = g.ask(1, 60 * SECOND);
-    assert_eq!(g.last(1, at_once), Some(Told::Status(Err(LockFailure::NotPrimary))));
+    assert_eq!(g.last(1, at_once), Some(Outcome::Status(Err(LockFailure::NotPrimary))));
     g.claim(1, PrimaryStatus::Unknown, Duration::ZERO);
     let closed = g.ask(1, 60 * SECOND);
     g.submit(1, Command::Disconnect);
-    assert_eq!(g.last(1, closed), Some(Told::Status(Err(LockFailure::Closed))));
+    assert_eq!(g.last(1, closed), Some(Outcome::Status(Err(LockFailure::Closed))));
 }
 
 #[test]
-fn of_very_many_holders_an_answer_names_some() {
+fn status_truncates_the_list_of_holders() {
     let mut g = Locks::new(1);
     let of = LockName { name: "s".into(), permits: Some(u32::MAX) };
-    for _ in 0..=MOST_NAMED {
+    for _ in 0..=MAX_LISTED_HOLDERS {
         g.acquire(0, of.clone(), None);
     }
     g.submit(0, GetStatus { name: of }.command(OpId(0), Some(SECOND)));
-    let Some(Told::Status(Ok(status))) = g.last(0, OpId(0)) else { panic!("no answer") };
-    assert_eq!((status.holders.len(), status.held), (MOST_NAMED, MOST_NAMED as u32 + 1));
+    let Some(Outcome::Status(Ok(status))) = g.last(0, OpId(0)) else { panic!("no response") };
+    assert_eq!(
+        (status.holders.len(), status.held),
+        (MAX_LISTED_HOLDERS, MAX_LISTED_HOLDERS as u32 + 1)
+    );
     assert!(status.holders.is_sorted_by_key(|h| h.token));
 }
 
-/// A status with one holder.
-fn one_has_it() -> LockStatus {
+/// Returns a status with one holder.
+fn single_holder() -> LockStatus {
     let holder = LockHolder {
         member: Uuid::new(3, 4),
         token: 5,
@@ -489,16 +492,16 @@ fn one_has_it() -> LockStatus {
 }
 
 #[test]
-fn payloads_read_as_they_were_written_and_no_part_of_one_does() {
+fn lock_payloads_round_trip_and_reject_truncation() {
     let view = ViewId { creator: Uuid::new(1, 2), id: 9 };
     let claim = |number, state| Claim { number, name: lock("name"), state };
     let all = [
         Step::Claims(
-            [claim(1, ClaimState::Has { token: 7 }), claim(2, ClaimState::NowOrNever)].into(),
+            [claim(1, ClaimState::Held { token: 7 }), claim(2, ClaimState::NoWait)].into(),
         ),
         Step::Acquire(Claim {
             name: LockName { name: "s".into(), permits: Some(3) },
-            ..claim(3, ClaimState::Waits { ticket: Some(5) })
+            ..claim(3, ClaimState::Waiting { ticket: Some(5) })
         }),
         Step::Release(4),
         Step::Ready,
@@ -508,8 +511,8 @@ fn payloads_read_as_they_were_written_and_no_part_of_one_does() {
         Step::Released(10),
         Step::Lost(11),
         Step::OtherPermits { number: 12, permits: 13 },
-        Step::Ask { number: 14, name: LockName { name: "s".into(), permits: Some(3) } },
-        Step::Status { number: 15, status: one_has_it() },
+        Step::Query { number: 14, name: LockName { name: "s".into(), permits: Some(3) } },
+        Step::Status { number: 15, status: single_holder() },
         Step::Status { number: 16, status: LockStatus::default() },
     ];
     for step in all {
@@ -523,13 +526,13 @@ fn payloads_read_as_they_were_written_and_no_part_of_one_does() {
 }
 
 #[test]
-fn the_bytes_of_a_claim_of_a_grant_and_of_a_status() {
+fn lock_payloads_match_test_vectors() {
     let view = ViewId { creator: Uuid::new(1, 2), id: 9 };
     let hex = |p: &LockPayload| -> String {
         p.to_bytes().iter().map(|b| alloc::format!("{b:02x}")).collect()
     };
     let of_view = "000000000000000200000000000000010000000000000009";
-    let state = ClaimState::Has { token: 7 };
+    let state = ClaimState::Held { token: 7 };
     let claim = Claim { number: 1, name: lock("ab"), state };
     assert_eq!(
         hex(&LockPayload { view, step: Step::Acquire(claim) }),
@@ -540,11 +543,11 @@ fn the_bytes_of_a_claim_of_a_grant_and_of_a_status() {
         alloc::format!("0406{of_view}{:016x}{:016x}", 1, 2)
     );
     assert_eq!(
-        hex(&LockPayload { view, step: Step::Ask { number: 1, name: lock("ab") } }),
+        hex(&LockPayload { view, step: Step::Query { number: 1, name: lock("ab") } }),
         alloc::format!("040b{of_view}{:016x}0002616200000000", 1)
     );
     assert_eq!(
-        hex(&LockPayload { view, step: Step::Status { number: 1, status: one_has_it() } }),
+        hex(&LockPayload { view, step: Step::Status { number: 1, status: single_holder() } }),
         alloc::format!(
             "040c{of_view}{:016x}000000010000000200000001{:016x}{:016x}{:016x}{:016x}01",
             1,
@@ -557,9 +560,9 @@ fn the_bytes_of_a_claim_of_a_grant_and_of_a_status() {
 }
 
 #[test]
-fn a_status_that_is_none_is_refused() {
+fn malformed_lock_status_is_rejected() {
     let view = ViewId { creator: Uuid::new(1, 2), id: 9 };
-    let status = Step::Status { number: 1, status: one_has_it() };
+    let status = Step::Status { number: 1, status: single_holder() };
     let good = LockPayload { view, step: status }.to_bytes();
     let with = |at: usize, byte: u8| {
         let mut bytes = good.to_vec();
@@ -569,6 +572,6 @@ fn a_status_that_is_none_is_refused() {
     let count = good.len() - 33 - 4;
     assert!(with(count, 0xff).is_err(), "more holders than there are bytes");
     assert!(with(count + 3, 2).is_err(), "one holder too many");
-    assert!(with(good.len() - 1, 2).is_err(), "neither granted here nor elsewhere");
+    assert!(with(good.len() - 1, 2).is_err(), "invalid inherited flag");
     assert!(with(good.len() - 1, 0).is_ok());
 }

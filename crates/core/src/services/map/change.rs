@@ -1,75 +1,75 @@
-//! Changes, and the calls that carry them.
+//! Map changes and their encoding as RPCs.
 
 use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// What is done with a map.
+/// An update of a map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The key has this value from now on.
+    /// Sets the value of a key.
     Put {
         /// The key.
         key: Value,
-        /// Its value.
+        /// The new value.
         value: Value,
     },
-    /// The key has this value, if it had none.
+    /// Sets the value of a key if the key is absent.
     PutIfAbsent {
         /// The key.
         key: Value,
-        /// Its value.
+        /// The new value.
         value: Value,
     },
-    /// Each key has its value from now on.
+    /// Sets the values of several keys.
     PutAll(Vec<(Value, Value)>),
-    /// The key is gone.
+    /// Removes a key.
     Remove {
         /// The key.
         key: Value,
     },
-    /// The key is gone, if it had this value.
+    /// Removes a key if it has the given value.
     RemoveIfEquals {
         /// The key.
         key: Value,
-        /// The value that it must have.
+        /// The value that the key must have.
         value: Value,
     },
-    /// The key has this value, if it had one.
+    /// Sets the value of a key if the key is present.
     Replace {
         /// The key.
         key: Value,
-        /// Its value.
+        /// The new value.
         value: Value,
     },
-    /// The key has another value, if it had this one.
+    /// Sets the value of a key if it has the expected value.
     ReplaceIfEquals {
         /// The key.
         key: Value,
-        /// The value that it must have.
+        /// The value that the key must have.
         expected: Value,
-        /// Its value then.
+        /// The new value.
         value: Value,
     },
-    /// All keys are gone.
+    /// Removes all entries of the unnamed map.
     Clear,
     /// Removes all entries of the named map; see [`Namespace`](super::Namespace).
     ClearNamed(alloc::string::String),
 }
 
-/// Why a key or a value cannot be in a map, or a call changes none.
+/// The reason why a key, a value or an RPC is invalid for a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unusable {
-    /// JGroups has no null in its map.
+    /// The key or value is null, which JGroups' map does not allow.
     Null,
-    /// A key that is an object of JGroups or of Java: whether two of them are equal only Java knows.
+    /// The key is a JGroups or Java object, whose equality only Java can evaluate.
     Object,
-    /// A text that is not ASCII and longer than its encoding has room for (65,535 bytes).
+    /// A non-ASCII string exceeds the capacity of its encoding (65,535 bytes).
     TooLong,
-    /// There is no such method, or it is called with something else.
+    /// The method is unknown, or its arguments are invalid.
     Call,
-    /// What `putAll` is called with is no java.util.HashMap of values.
+    /// The argument of `putAll` is not a `java.util.HashMap` of supported values.
     NoMap,
     /// The key has the prefix that is reserved for named maps.
     Reserved,
@@ -78,19 +78,19 @@ pub enum Unusable {
 impl fmt::Display for Unusable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Unusable::Null => "null can be neither key nor value",
-            Unusable::Object => "an object of JGroups or Java can be no key",
-            Unusable::TooLong => "a text over 32,767 bytes must be ASCII",
+            Unusable::Null => "a key or value cannot be null",
+            Unusable::Object => "a key cannot be a JGroups or Java object",
+            Unusable::TooLong => "a string over 32,767 bytes must be ASCII",
             Unusable::Reserved => "the key has a prefix that is reserved for named maps",
-            Unusable::Call => "no such method of a map, or not called like that",
+            Unusable::Call => "unknown map method or invalid arguments",
             Unusable::NoMap => {
-                "only a java.util.HashMap of boxed numbers, strings and byte arrays can be put"
+                "putAll requires a java.util.HashMap of boxed numbers, strings and byte arrays"
             }
         })
     }
 }
 
-/// `ReplicatedHashMap`'s numbers for its methods.
+/// The method numbers of JGroups `ReplicatedHashMap`.
 const PUT: i16 = 1;
 const PUT_IF_ABSENT: i16 = 2;
 const PUT_ALL: i16 = 3;
@@ -103,7 +103,7 @@ const CLEAR: i16 = 8;
 const CLEAR_NAMED: i16 = 9;
 
 impl Change {
-    /// A call that every map carries out and that changes none: a value is replaced by itself.
+    /// Returns an RPC that every replica executes without effect: it replaces a value with itself.
     pub(super) fn probe() -> MethodCall {
         MethodCall {
             method: Method::Numbered(REPLACE_IF_EQUALS),
@@ -111,16 +111,17 @@ impl Change {
         }
     }
 
-    /// The numbers of the methods that carry changes.
+    /// Returns the range of method numbers that carry changes.
     #[must_use]
     pub fn methods() -> core::ops::RangeInclusive<i16> {
         PUT..=CLEAR_NAMED
     }
 
-    /// The change that this method with these arguments is.
+    /// Decodes a change from an RPC's method number and arguments.
     ///
     /// # Errors
-    /// If it is none, or one that is not possible.
+    ///
+    /// Fails if the RPC is not a change, or if a key or value cannot be in a map.
     pub fn of_call(method: i16, args: Vec<Value>) -> Result<Self, Unusable> {
         let change = match (method, <[Value; 1]>::try_from(args)) {
             (CLEAR_NAMED, Ok([Value::Str(name)])) => Change::ClearNamed(name),
@@ -148,10 +149,11 @@ impl Change {
         Ok(change)
     }
 
-    /// The call that carries it.
+    /// Encodes the change as an RPC.
     ///
     /// # Errors
-    /// If it is not possible.
+    ///
+    /// Fails if a key or value cannot be in a map.
     pub fn to_call(&self) -> Result<MethodCall, Unusable> {
         self.check()?;
         let (method, args) = match self {
@@ -175,7 +177,7 @@ impl Change {
         Ok(MethodCall { method: Method::Numbered(method), args })
     }
 
-    /// Whether all keys and values can be in a map.
+    /// Checks that all keys and values can be in a map.
     pub(super) fn check(&self) -> Result<(), Unusable> {
         match self {
             Change::Put { key, value }
@@ -200,7 +202,7 @@ impl Change {
         }
     }
 
-    /// What it is, in a word.
+    /// Returns a short name of the change, for messages.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -223,7 +225,8 @@ fn check_key(key: &Value) -> Result<(), Unusable> {
     }
 }
 
-/// Values may be objects of Java, which are kept as they are; such a map only Java can give to joiners.
+/// Validates a value. Java objects are allowed and stored opaquely, but only a JGroups member can
+/// provide the state of a map that contains them.
 fn check_value(value: &Value) -> Result<(), Unusable> {
     match value {
         Value::Null => Err(Unusable::Null),

@@ -1,9 +1,10 @@
-//! A change, from its caller's wish until it is certain to last.
+//! Tracks a change from its submission until it is certain to persist.
 //!
-//! It is certain when all members of a view have answered while this copy was in step in that view: as a rule
-//! one call. A change that changes nothing, the *probe*, serves to wait for such a view before the change, and
-//! after it if the view has changed meanwhile. A member that was cut off has carried its own change out too,
-//! and to it all others have left.
+//! A change is certain once all members of a view have responded while the local replica was in
+//! sync in that view. This usually takes one RPC. A change without effect, the *probe*, is used to
+//! wait for such a view: before the change, and again after it if the view has changed meanwhile.
+//! This is needed because a member that was cut off also applies its own change, and sees all other
+//! members as having left.
 
 use super::{Change, Standing, Unusable};
 use crate::Uuid;
@@ -11,13 +12,13 @@ use crate::services::rpc::{Failure, MemberResponse, Reply, Status};
 use crate::wire::{MethodCall, Value};
 use alloc::vec::Vec;
 
-/// One change on its way.
+/// A change in progress.
 #[derive(Debug)]
 pub struct Commit {
     local: Uuid,
     change: MethodCall,
     stage: Stage,
-    /// Of the copy, when the running call was made.
+    /// The status of the replica when the current RPC was started.
     before: Standing,
 }
 
@@ -25,43 +26,44 @@ pub struct Commit {
 enum Stage {
     Waiting,
     Changing,
-    /// It was carried out with this answer.
+    /// The change was applied with this result, which a probe must confirm.
     Confirming(Value),
 }
 
-/// What follows a call.
+/// The next action after an RPC has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Another [`Commit::call`], within the same deadline.
+    /// Make the RPC that [`Commit::call`] returns, within the same deadline.
     Call,
-    /// The end: the answer to the change, or why there is none.
+    /// The commit has ended with the change's result or a failure.
     End(Result<Value, Undone>),
 }
 
-/// Why a change has no answer.
+/// The reason why a change has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undone {
-    /// The copies were not in step in time. It was never sent.
+    /// The replicas did not get in sync in time. The change was never sent.
     NotInStep,
-    /// The row of this member itself has no value.
+    /// The local member's response has no value.
     NotHere(MemberResponse),
-    /// Done here; these rows have no value.
+    /// The change was applied locally, but these responses have no value.
     NotEverywhere(Vec<MemberResponse>),
-    /// It met a change of the view, and may or may not be in the copy that goes on.
+    /// The change coincided with a view change, and may or may not be in the surviving replica.
     Uncertain,
 }
 
 impl Commit {
-    /// The member `local`, whose copy stands so, wants this change.
+    /// Starts a change at the member `local`, whose replica has the status `now`.
     ///
     /// # Errors
-    /// If it has no place in a map.
+    ///
+    /// Fails if a key or value cannot be in a map.
     pub fn new(local: Uuid, change: &Change, now: Standing) -> Result<Self, Unusable> {
         let stage = if now.in_step.is_some() { Stage::Changing } else { Stage::Waiting };
         Ok(Self { local, change: change.to_call()?, stage, before: now })
     }
 
-    /// What is to be called now, at all members, waiting for all.
+    /// Returns the next RPC. It must target all members and wait for all responses.
     #[must_use]
     pub fn call(&self) -> MethodCall {
         match self.stage {
@@ -70,18 +72,18 @@ impl Commit {
         }
     }
 
-    /// Whether the change was carried out before that call. If the call is refused, the change is then
-    /// [`Undone::Uncertain`]; else it was never made.
+    /// Returns whether the change was applied before the current RPC. If that RPC is refused, the
+    /// change is [`Undone::Uncertain`] in this case, and was never made otherwise.
     #[must_use]
-    pub fn was_carried_out(&self) -> bool {
+    pub fn was_applied(&self) -> bool {
         matches!(self.stage, Stage::Confirming(_))
     }
 
-    /// That call has ended with these rows, and the copy stands so.
-    pub fn ended(&mut self, rows: &[MemberResponse], now: Standing) -> Next {
+    /// Handles the end of the current RPC, given its responses and the replica's current status.
+    pub fn ended(&mut self, responses: &[MemberResponse], now: Standing) -> Next {
         let before = core::mem::replace(&mut self.before, now);
         let missing: Vec<MemberResponse> =
-            rows.iter().filter(|r| !is_through(r)).cloned().collect();
+            responses.iter().filter(|r| !is_settled(r)).cloned().collect();
         let answer = match &self.stage {
             Stage::Waiting if !missing.is_empty() => Err(Undone::NotInStep),
             Stage::Waiting => {
@@ -91,12 +93,13 @@ impl Commit {
                 return Next::Call;
             }
             _ if before.generation != now.generation => Err(Undone::Uncertain),
-            Stage::Changing => self.answer(rows, missing, before != now),
+            Stage::Changing => self.answer(responses, missing, before != now),
             Stage::Confirming(_) if !missing.is_empty() => Err(Undone::Uncertain),
             Stage::Confirming(answer) => Ok(answer.clone()),
         };
-        let steady =
-            before == now && now.in_step.is_some() && rows.iter().all(|r| r.status != Status::Left);
+        let steady = before == now
+            && now.in_step.is_some()
+            && responses.iter().all(|r| r.status != Status::Left);
         match answer {
             Ok(answer) if !steady => {
                 self.stage = Stage::Confirming(answer);
@@ -108,30 +111,31 @@ impl Commit {
 
     fn answer(
         &self,
-        rows: &[MemberResponse],
+        responses: &[MemberResponse],
         missing: Vec<MemberResponse>,
         view_changed: bool,
     ) -> Result<Value, Undone> {
-        let own = rows.iter().find(|r| r.member == self.local).ok_or(Undone::Uncertain)?;
+        let own = responses.iter().find(|r| r.member == self.local).ok_or(Undone::Uncertain)?;
         let differs =
             |r: &MemberResponse| matches!(r.status, Status::Answered(_)) && r.status != own.status;
         match &own.status {
             Status::Answered(_) if !missing.is_empty() => Err(Undone::NotEverywhere(missing)),
-            // Copies that differed may have been made equal by this very change.
-            Status::Answered(_) if view_changed && rows.iter().any(differs) => {
+            // This change itself may have made differing replicas equal.
+            Status::Answered(_) if view_changed && responses.iter().any(differs) => {
                 Err(Undone::Uncertain)
             }
             Status::Answered(Reply::Value(answer)) => Ok(answer.clone()),
-            _ if is_through(own) => Err(Undone::Uncertain),
+            _ if is_settled(own) => Err(Undone::Uncertain),
             _ => Err(Undone::NotHere(own.clone())),
         }
     }
 }
 
-/// Whoever has left has no copy any more; whoever has just been given one has it all.
-fn is_through(row: &MemberResponse) -> bool {
+/// Returns whether a target needs no further attention: it replied, it left and has no replica any
+/// more, or it has just fetched a state that contains the change.
+fn is_settled(response: &MemberResponse) -> bool {
     matches!(
-        row.status,
+        response.status,
         Status::Answered(_) | Status::Left | Status::Failed(Failure::CoveredByState)
     )
 }

@@ -1,24 +1,26 @@
-//! Whose copy goes on after a merge.
+//! Selects the partition whose replica survives a merge.
 
 use crate::{Uuid, View};
 use alloc::vec::Vec;
 
-/// A part of a group before a merge, with those of its members that are in the merged view.
+/// A partition from before a merge, restricted to the members of the merged view.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
-    /// Its members, in the order of the merged view.
+pub struct Partition {
+    /// The members, in the order of the merged view.
     pub members: Vec<Uuid>,
 }
 
-/// The part whose copy all have after the merge, which every member finds alike: the one with the most
-/// members in the merged view, and of two such the one whose first member comes first in that view. `None`: it
-/// is no merge.
+/// Returns the partition whose replica all members adopt after a merge, or `None` if `view` is not
+/// a merge view.
+///
+/// All members compute the same result: the partition with the most members in the merged view.
+/// Ties go to the partition whose first member ranks first in that view.
 #[must_use]
-pub fn surviving_part(view: &View) -> Option<Part> {
-    let part = |subgroup: &View| Part {
+pub fn surviving_partition(view: &View) -> Option<Partition> {
+    let partition = |subgroup: &View| Partition {
         members: view.members.iter().copied().filter(|m| subgroup.contains(*m)).collect(),
     };
-    let parts = view.subgroups.iter().map(part).filter(|p| !p.members.is_empty());
-    let rank = |p: &Part| p.members.first().and_then(|m| view.rank(*m));
-    parts.min_by_key(|p| (usize::MAX - p.members.len(), rank(p)))
+    let partitions = view.subgroups.iter().map(partition).filter(|p| !p.members.is_empty());
+    let rank = |p: &Partition| p.members.first().and_then(|m| view.rank(*m));
+    partitions.min_by_key(|p| (usize::MAX - p.members.len(), rank(p)))
 }

@@ -1,16 +1,17 @@
-//! A map that all members of a group have, each a copy (JGroups' `ReplicatedHashMap`).
+//! A map that is replicated at every member (JGroups `ReplicatedHashMap`).
 //!
-//! A change is a call of a method by number, which every member carries out on its copy ([`Change`] is
-//! what is called, [`Replica`] the copy). Copies are equal as long as all carry out the same changes in
-//! the same order, which SEQUENCER sees to; without it, changes of one key by two members at a time may
-//! come in one order here and in another there. A joiner begins with the state of another member, and
-//! carries out what that does not contain.
+//! A [`Change`] is an RPC to a numbered method, which every member applies to its [`Replica`].
+//! Replicas stay equal as long as all apply the same changes in the same order, which SEQUENCER
+//! ensures. Without it, members may apply concurrent changes of a key in different orders. A
+//! joining member starts from another member's state and applies the changes that the state does
+//! not contain.
 //!
-//! After a merge the copies of two parts differ, and they may after any view that was not synchronous. So
-//! members compare them in every view ([`comparison`]); a [`Replicator`] does that for one copy, and fetches the
-//! one that goes on. A [`Commit`] sees a change through until it is certain to last (decision 043).
+//! Replicas differ after a merge, and may differ after any view change that was not virtually
+//! synchronous. Members therefore compare them in every view ([`comparison`]). A [`Replicator`]
+//! does this for one replica, and fetches the surviving replica if necessary. A [`Commit`] tracks a
+//! change until it is certain to persist (decision 043).
 //!
-//! Keys are told apart by their encoding: an int 1 and a long 1 are two keys, as in Java.
+//! Keys are compared by their encoding, so the int 1 and the long 1 are different keys, as in Java.
 
 mod change;
 mod commit;
@@ -24,7 +25,7 @@ mod tests;
 
 pub use change::{Change, Unusable};
 pub use commit::{Commit, Next, Undone};
-pub use merging::{Part, surviving_part};
+pub use merging::{Partition, surviving_partition};
 pub use namespace::Namespace;
-pub use replica::{Carried, Difference, Lost, Replica, Unsuitable};
+pub use replica::{Applied, Difference, Lost, Replica, Unsuitable};
 pub use replicator::{Duty, Replicator, Standing};

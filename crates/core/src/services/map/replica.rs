@@ -1,4 +1,4 @@
-//! One member's copy.
+//! One member's replica of the map.
 
 use super::{Change, Namespace, Unusable};
 use crate::wire::{Value, java_map};
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use core::fmt;
 use xxhash_rust::xxh64::xxh64;
 
-/// The map as one member has it.
+/// The entries of the map at one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// By the encoding of the key, which tells keys apart.
+    /// The entries by encoded key, which defines key identity.
     entries: BTreeMap<Vec<u8>, Entry>,
 }
 
@@ -20,49 +20,49 @@ pub struct Replica {
 struct Entry {
     key: Value,
     value: Value,
-    /// Of both.
+    /// The hash of the key and the value.
     hash: u64,
 }
 
-/// What came of a change.
+/// The result of applying a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Carried {
-    /// What is answered: the value from before, or whether it was done, as in Java.
+pub struct Applied {
+    /// The reply, as in Java: the previous value, or whether the change took effect.
     pub reply: Value,
-    /// What is different now, in the order of the change.
+    /// The entries that changed, in the order of the change.
     pub differences: Vec<Difference>,
 }
 
-/// A key that has another value now.
+/// A key whose value has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key.
     pub key: Value,
-    /// Its value before; `None`: it had none.
+    /// The previous value, or `None` if the key was absent.
     pub before: Option<Value>,
-    /// Its value now; `None`: it is gone.
+    /// The new value, or `None` if the key was removed.
     pub now: Option<Value>,
 }
 
-/// A key that had another value in the part of a group that gave way in a merge.
+/// A key that had a different value in a partition that yielded in a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     /// The key.
     pub key: Value,
-    /// The value that is given up; `None`: the key was not there.
+    /// The discarded value, or `None` if the key was absent.
     pub ours: Option<Value>,
-    /// The value that it has now; `None`: it is gone.
+    /// The adopted value, or `None` if the key was removed.
     pub theirs: Option<Value>,
 }
 
-/// Why a copy cannot be given to others, or others' not be taken.
+/// The reason why a snapshot cannot be created or installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsuitable {
-    /// It has values of Java's own classes.
+    /// The replica contains Java objects.
     Objects,
-    /// What came is no java.util.HashMap of values.
+    /// The state is not a `java.util.HashMap` of supported values.
     Unreadable,
-    /// What came has a key or a value that cannot be in a map.
+    /// The state has a key or value that cannot be in a map.
     Entry(Unusable),
 }
 
@@ -70,10 +70,11 @@ impl fmt::Display for Unsuitable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unsuitable::Objects => {
-                f.write_str("the map has values of Java's own classes, which only Java can give")
+                f.write_str("the map contains Java objects, which only Java can serialize")
             }
             Unsuitable::Unreadable => f.write_str(
-                "the state is no java.util.HashMap of boxed numbers, booleans, characters, strings and byte arrays",
+                "the state is not a java.util.HashMap of boxed numbers, booleans, characters, \
+                 strings and byte arrays",
             ),
             Unsuitable::Entry(why) => f.write_str(&why.to_string()),
         }
@@ -81,37 +82,37 @@ impl fmt::Display for Unsuitable {
 }
 
 impl Replica {
-    /// How many keys there are.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the replica has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &Value) -> Option<&Value> {
         self.entries.get(&encoding(key)).map(|e| &e.value)
     }
 
-    /// All entries, in the same order at all members.
+    /// Returns all entries, in the same order at all members.
     pub fn iter(&self) -> impl Iterator<Item = (&Value, &Value)> {
         self.entries.values().map(|e| (&e.key, &e.value))
     }
 
-    /// Equal for equal copies, and for others once in 2^64 times.
+    /// Returns a hash of all entries. Different replicas collide with a probability of 2^-64.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         self.entries.values().fold(0, |sum, e| sum.wrapping_add(e.hash))
     }
 
-    /// Carries a change out.
-    pub fn carry_out(&mut self, change: Change) -> Carried {
+    /// Applies a change.
+    pub fn apply(&mut self, change: Change) -> Applied {
         let mut differences = Vec::new();
         let reply = match change {
             Change::Put { key, value } => or_null(self.set(key, Some(value), &mut differences)),
@@ -147,7 +148,7 @@ impl Replica {
             Change::Clear => self.clear(&Namespace::default(), &mut differences),
             Change::ClearNamed(name) => self.clear(&Namespace::named(&name), &mut differences),
         };
-        Carried { reply, differences }
+        Applied { reply, differences }
     }
 
     fn clear(&mut self, map: &Namespace, differences: &mut Vec<Difference>) -> Value {
@@ -159,20 +160,21 @@ impl Replica {
         Value::Null
     }
 
-    /// Gives a key a value, or none. Returns the one from before.
+    /// Sets or removes a key, and returns its previous value.
     fn set(
         &mut self,
         key: Value,
         now: Option<Value>,
         differences: &mut Vec<Difference>,
     ) -> Option<Value> {
-        let place = encoding(&key);
+        let encoded_key = encoding(&key);
         let before = match &now {
             Some(value) => {
-                let hash = hash(&place, value);
-                self.entries.insert(place, Entry { key: key.clone(), value: value.clone(), hash })
+                let hash = hash(&encoded_key, value);
+                self.entries
+                    .insert(encoded_key, Entry { key: key.clone(), value: value.clone(), hash })
             }
-            None => self.entries.remove(&place),
+            None => self.entries.remove(&encoded_key),
         };
         let before = before.map(|e| e.value);
         if before != now {
@@ -181,39 +183,42 @@ impl Replica {
         before
     }
 
-    /// The copy as a state for a joiner, of either toolkit.
+    /// Encodes the replica as a state for a joining rgroups or JGroups member.
     ///
     /// # Errors
-    /// If only Java could write it.
+    ///
+    /// Fails if the replica contains values that only Java can serialize.
     pub fn snapshot(&self) -> Result<Bytes, Unsuitable> {
         java_map::write(self.entries.values().map(|e| (&e.key, &e.value)))
             .map_err(|_| Unsuitable::Objects)
     }
 
-    /// Takes the state of another member in the place of the own copy. Returns what is different.
+    /// Replaces the replica with another member's state, and returns the entries that differ.
     ///
     /// # Errors
-    /// If it cannot be taken; then the copy is as it was.
+    ///
+    /// Fails if the state is not a valid map. The replica is then unchanged.
     pub fn install(&mut self, state: &Bytes) -> Result<Vec<Lost>, Unsuitable> {
         let entries = java_map::read(state).map_err(|_| Unsuitable::Unreadable)?;
         let all = Change::PutAll(entries);
         all.check().map_err(Unsuitable::Entry)?;
         let mut new = Replica::default();
-        new.carry_out(all);
+        new.apply(all);
         let old = core::mem::replace(self, new);
         Ok(old.lost_to(self))
     }
 
     fn lost_to(self, new: &Replica) -> Vec<Lost> {
-        let added = new.entries.iter().filter(|(place, _)| !self.entries.contains_key(*place));
+        let added =
+            new.entries.iter().filter(|(encoded_key, _)| !self.entries.contains_key(*encoded_key));
         let added = added.map(|(_, e)| Lost {
             key: e.key.clone(),
             ours: None,
             theirs: Some(e.value.clone()),
         });
         let mut lost: Vec<Lost> = added.collect();
-        for (place, old) in self.entries {
-            let theirs = new.entries.get(&place).map(|e| e.value.clone());
+        for (encoded_key, old) in self.entries {
+            let theirs = new.entries.get(&encoded_key).map(|e| e.value.clone());
             if theirs.as_ref() != Some(&old.value) {
                 lost.push(Lost { key: old.key, ours: Some(old.value), theirs });
             }
@@ -228,7 +233,8 @@ fn encoding(key: &Value) -> Vec<u8> {
     out
 }
 
-/// Members compare sums of these, so it is part of the wire format (docs/reference/wire-extensions.md).
+/// Hashes one entry. Members compare sums of these hashes, so the function is part of the wire
+/// format (docs/reference/wire-extensions.md).
 fn hash(encoded_key: &[u8], value: &Value) -> u64 {
     xxh64(&encoding(value), xxh64(encoded_key, 0))
 }

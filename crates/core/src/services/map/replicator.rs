@@ -1,11 +1,11 @@
-//! One copy, kept in step with the others.
+//! Keeps one replica in sync with the others.
 //!
-//! Changes are carried out as they come, always. But from a view until this copy is known to be the one
-//! that goes on, their answers wait: they may be wrong, and to the caller an answer means that the change is
-//! safe here.
+//! Changes are always applied as they arrive. After a view change, their responses are held until
+//! this replica is known to be the surviving one. Until then they may be wrong, and a response
+//! tells the caller that the change is safe at this member.
 
-use super::comparison::{COMPARE, Choice, Mark, Word, Words};
-use super::{Change, Difference, Lost, Replica, Unsuitable, Unusable, surviving_part};
+use super::comparison::{Announcement, Announcements, COMPARE, Choice, Summary};
+use super::{Change, Difference, Lost, Replica, Unsuitable, Unusable, surviving_partition};
 use crate::services::rpc::{
     Call, CallAnswer, Failure, Invocation, MAX_RUNNING, Reply, Requested, Wait,
 };
@@ -19,52 +19,56 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;
 
-/// Answers that may wait. They count as running requests, and must leave room for the comparison.
-const MOST_WAITING: usize = MAX_RUNNING / 2;
+/// Maximum number of held responses. They count as running requests, and must leave capacity for
+/// the comparison.
+const MAX_HELD_RESPONSES: usize = MAX_RUNNING / 2;
 
-/// What whoever drives a [`Replicator`] is to do, in this order.
+/// An action that the driver of a [`Replicator`] must perform, in the order returned.
 #[derive(Debug)]
 pub enum Duty {
-    /// Answer this request.
+    /// Respond to this request.
     Answer(u64, CallAnswer),
     /// Make this RPC without a timeout: it is not repeated. Its outcome is ignored.
     Call(Call),
-    /// Fetch the state of this member, and end with [`Replicator::take`] or [`Replicator::not_fetched`].
+    /// Fetch this member's state, then call [`Replicator::take`] or [`Replicator::not_fetched`].
     Fetch(Uuid),
-    /// Tell that a key has changed.
+    /// Notify the application that a key has changed.
     Changed(Difference),
-    /// Tell that the copy of these members goes on, and what this one has given up for it.
+    /// Notify the application that the replica of these members survives, and which local entries
+    /// were lost.
     Merged(Vec<Uuid>, Vec<Lost>),
-    /// Tell that the copies of these members may differ from this one, and why.
+    /// Notify the application that the replicas of these members may differ from this one, and why.
     Diverged(Vec<Uuid>, String),
 }
 
-/// Where a copy stands.
+/// The synchronization status of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The view, if the copy is known to be the one that goes on in it.
+    /// The current view, if the replica is known to be the surviving one in that view.
     pub in_step: Option<ViewId>,
-    /// How often it has given way to another one.
+    /// The number of times that the replica has yielded to another.
     pub generation: u64,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// Nothing is said before a running fetch has ended and it is known whether the view is primary.
+    /// A view was installed. Announcements wait until any running fetch has ended and it is known
+    /// whether the view is primary.
     Entered,
-    /// Waits until all are ready.
+    /// Waiting for all members to announce that they are ready.
     Ready,
-    /// Waits for the marks of all.
-    Marked,
-    /// Asks one holder after the other; why those before gave nothing.
+    /// Waiting for the summaries of all members.
+    Summarized,
+    /// Fetching the state from one holder after another, with the reasons for the failures so far.
     Fetching(Choice, Vec<String>),
-    /// None gave it. They are asked again when the next change comes.
-    Astray(Choice),
-    InStep,
+    /// No holder provided the state. The fetch is retried on the next change.
+    FetchFailed(Choice),
+    InSync,
 }
 
-/// A member's copy, and what keeps it equal to the others. Made for a member that is about to join and has
-/// asked for a state.
+/// A member's replica and the state machine that keeps it equal to the others.
+///
+/// It is created for a member that is about to join and has requested a state.
 #[derive(Debug)]
 pub struct Replicator {
     local: Uuid,
@@ -72,21 +76,21 @@ pub struct Replicator {
     has_primary: bool,
     replica: Replica,
     view: Option<View>,
-    /// The last view of which it was decided whether it is primary.
+    /// The last view whose primary status is known, and that status.
     primary_status: Option<(ViewId, PrimaryStatus)>,
     stage: Stage,
-    words: Words,
-    /// A state was asked for, perhaps in an earlier view.
-    fetch_runs: bool,
-    /// As in a [`Mark`].
+    announcements: Announcements,
+    /// Whether a fetch is in progress, possibly from an earlier view.
+    fetch_running: bool,
+    /// See [`Summary`] for this field and the next.
     lineage: u64,
-    gives_way: bool,
+    yields: bool,
     generation: u64,
-    /// The part that goes on after a merge that the application is yet to hear of.
+    /// The surviving partition of a merge that has not been reported to the application yet.
     merged: Option<Vec<Uuid>>,
-    /// Where the running fetch gets its state; nobody for the first one.
+    /// The holders from which the running fetch gets its state. Empty for the initial fetch.
     sources: Vec<Uuid>,
-    answers: VecDeque<(u64, CallAnswer)>,
+    held_responses: VecDeque<(u64, CallAnswer)>,
     duties: VecDeque<Duty>,
 }
 
@@ -103,42 +107,42 @@ impl Replicator {
             view: None,
             primary_status: None,
             stage: Stage::Entered,
-            words: Words::default(),
-            fetch_runs: true,
+            announcements: Announcements::default(),
+            fetch_running: true,
             lineage: 0,
-            gives_way: false,
+            yields: false,
             generation: 0,
             merged: None,
             sources: Vec::new(),
-            answers: VecDeque::new(),
+            held_responses: VecDeque::new(),
             duties: VecDeque::new(),
         }
     }
 
-    /// The copy.
+    /// Returns the replica.
     #[must_use]
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// Where it stands.
+    /// Returns the replica's synchronization status.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        let view = self.view.as_ref().filter(|_| matches!(self.stage, Stage::InStep));
+        let view = self.view.as_ref().filter(|_| matches!(self.stage, Stage::InSync));
         Standing { in_step: view.map(|v| v.id), generation: self.generation }
     }
 
-    /// Who keeps it from being in step, as far as that is known.
+    /// Returns the members that the replica is known to be waiting for before it is in sync.
     #[must_use]
     pub fn waits_for(&self) -> Vec<Uuid> {
         match (&self.stage, &self.view) {
-            (Stage::Ready, Some(view)) => self.words.silent(view),
-            (Stage::Fetching(choice, _) | Stage::Astray(choice), _) => choice.holders.clone(),
+            (Stage::Ready, Some(view)) => self.announcements.silent(view),
+            (Stage::Fetching(choice, _) | Stage::FetchFailed(choice), _) => choice.holders.clone(),
             _ => Vec::new(),
         }
     }
 
-    /// The next thing to do; to be asked after every input until there is none.
+    /// Returns the next action. After every input, call this until it returns `None`.
     pub fn poll(&mut self) -> Option<Duty> {
         self.duties.pop_front()
     }
@@ -149,23 +153,26 @@ impl Replicator {
         r.ask.number().is_some_and(|n| n == COMPARE || Change::methods().contains(&n))
     }
 
-    /// A request of any member.
+    /// Handles a request from any member.
     pub fn requested(&mut self, r: Requested) {
         let answer = match r.ask {
             Invocation::Values(MethodCall { method: Method::Numbered(COMPARE), args }) => {
-                Word::of_call(&args).map_or(failed(Unusable::Call), |(view, word)| {
-                    self.words.hear(r.from, view, word);
-                    self.advance();
-                    CallAnswer::Done(Reply::Value(Value::Null))
-                })
+                Announcement::of_call(&args).map_or(
+                    failed(Unusable::Call),
+                    |(view, announcement)| {
+                        self.announcements.record(r.from, view, announcement);
+                        self.advance();
+                        CallAnswer::Done(Reply::Value(Value::Null))
+                    },
+                )
             }
             Invocation::Values(MethodCall { method: Method::Numbered(n), args })
                 if Change::methods().contains(&n) =>
             {
                 let is_object = |v: &Value| matches!(v, Value::Class(_) | Value::Streamable(_));
                 match (args.iter().any(is_object), Change::of_call(n, args)) {
-                    (true, _) => failed("an object of JGroups has no place in a map"),
-                    (false, Ok(change)) => return self.carry_out(r.request, change),
+                    (true, _) => failed("a map cannot store JGroups objects"),
+                    (false, Ok(change)) => return self.apply(r.request, change),
                     (false, Err(why)) => failed(why),
                 }
             }
@@ -174,41 +181,41 @@ impl Replicator {
         self.duties.push_back(Duty::Answer(r.request, answer));
     }
 
-    fn carry_out(&mut self, request: u64, change: Change) {
-        let carried = self.replica.carry_out(change);
-        self.duties.extend(carried.differences.into_iter().map(Duty::Changed));
-        self.answers.push_back((request, CallAnswer::Done(Reply::Value(carried.reply))));
-        if self.answers.len() > MOST_WAITING
-            && let Some((oldest, _)) = self.answers.pop_front()
+    fn apply(&mut self, request: u64, change: Change) {
+        let applied = self.replica.apply(change);
+        self.duties.extend(applied.differences.into_iter().map(Duty::Changed));
+        self.held_responses.push_back((request, CallAnswer::Done(Reply::Value(applied.reply))));
+        if self.held_responses.len() > MAX_HELD_RESPONSES
+            && let Some((oldest, _)) = self.held_responses.pop_front()
         {
-            self.duties.push_back(Duty::Answer(oldest, failed("its copy is not in step yet")));
+            self.duties.push_back(Duty::Answer(oldest, failed("the replica is not in sync yet")));
         }
         self.stage = match core::mem::replace(&mut self.stage, Stage::Entered) {
-            Stage::Astray(choice) => self.fetch(choice, Vec::new()),
+            Stage::FetchFailed(choice) => self.fetch(choice, Vec::new()),
             other => other,
         };
         self.advance();
     }
 
-    /// A view was installed.
+    /// Handles the installation of a view.
     pub fn installed(&mut self, view: &View) {
-        if let Some(part) = surviving_part(view) {
-            self.gives_way |= !part.members.contains(&self.local);
-            let keeps = |m: &Uuid| !part.members.contains(m) && !capabilities::is_rgroups(*m);
+        if let Some(partition) = surviving_partition(view) {
+            self.yields |= !partition.members.contains(&self.local);
+            let keeps = |m: &Uuid| !partition.members.contains(m) && !capabilities::is_rgroups(*m);
             let java: Vec<Uuid> = view.members.iter().copied().filter(keeps).collect();
             if !java.is_empty() {
-                let why = "members of JGroups keep their own map in a merge";
+                let why = "JGroups members keep their own map in a merge";
                 self.duties.push_back(Duty::Diverged(java, why.into()));
             }
-            self.merged = Some(part.members);
+            self.merged = Some(partition.members);
         }
-        self.words.forget_leavers(view);
+        self.announcements.forget_leavers(view);
         self.view = Some(view.clone());
         self.stage = Stage::Entered;
         self.advance();
     }
 
-    /// PRIMARY says this of a view.
+    /// Handles the status that PRIMARY reports for a view.
     pub fn primary_status(&mut self, view: ViewId, primary_status: PrimaryStatus) {
         if primary_status != PrimaryStatus::Unknown {
             self.primary_status = Some((view, primary_status));
@@ -216,20 +223,22 @@ impl Replicator {
         }
     }
 
-    /// The group has excluded this member, which joins anew: what it has is old.
+    /// Marks the replica as stale, because this member was excluded and is rejoining.
     pub fn excluded(&mut self) {
-        self.gives_way = true;
+        self.yields = true;
     }
 
-    /// The state that was asked for has come, and belongs at this place among requests and views.
+    /// Installs the fetched state. Call this at the state's position among the requests and views.
     ///
     /// # Errors
-    /// If it is no map. The copy is as it was, and the fetch has yet to be ended.
+    ///
+    /// Fails if the state is not a valid map. The replica is then unchanged, and the caller must
+    /// still end the fetch.
     pub fn take(&mut self, state: &Bytes) -> Result<(), Unsuitable> {
         let lost = self.replica.install(state)?;
-        self.fetch_runs = false;
+        self.fetch_running = false;
         self.generation += 1;
-        for (_, answer) in &mut self.answers {
+        for (_, answer) in &mut self.held_responses {
             *answer = CallAnswer::Failed(Failure::CoveredByState);
         }
         if !self.sources.is_empty() {
@@ -237,67 +246,72 @@ impl Replicator {
         }
         if let Stage::Fetching(choice, _) = &self.stage {
             self.merged = None;
-            self.stage = self.step_in(choice.lineage);
+            self.stage = self.enter_sync(choice.lineage);
         }
         self.advance();
         Ok(())
     }
 
-    /// The state that was asked for does not come.
+    /// Ends the running fetch without a state.
     pub fn not_fetched(&mut self, why: String) {
-        self.fetch_runs = false;
-        if let Stage::Fetching(choice, mut whys) =
+        self.fetch_running = false;
+        if let Stage::Fetching(choice, mut failures) =
             core::mem::replace(&mut self.stage, Stage::Entered)
         {
-            whys.push(why);
-            self.stage = self.fetch(choice, whys);
+            failures.push(why);
+            self.stage = self.fetch(choice, failures);
         }
         self.advance();
     }
 
-    /// Without one order there is no common place at which to compare, and JGroups takes no part.
+    /// Returns whether replicas are compared. That requires total order, for a common point of
+    /// comparison, and a view without JGroups members, which do not take part.
     fn compares(&self) -> bool {
         self.has_sequencer
             && self.view.iter().flat_map(|v| v.members.iter()).all(|m| capabilities::is_rgroups(*m))
     }
 
     fn advance(&mut self) {
-        let Some(view) = self.view.clone().filter(|_| !self.fetch_runs) else { return };
+        let Some(view) = self.view.clone().filter(|_| !self.fetch_running) else { return };
         let decided = !self.has_primary || self.primary_status.is_some_and(|(of, _)| of == view.id);
         match self.stage {
             Stage::Entered if !self.compares() => self.stage = self.follow(self.presumed(&view)),
             Stage::Entered if decided => {
-                self.say(Word::Ready, &view);
+                self.announce(Announcement::Ready, &view);
                 self.stage = Stage::Ready;
             }
-            Stage::Ready if self.words.silent(&view).is_empty() => {
-                let Self { lineage, gives_way, .. } = *self;
+            Stage::Ready if self.announcements.silent(&view).is_empty() => {
+                let Self { lineage, yields, .. } = *self;
                 let fingerprint = self.replica.fingerprint();
-                self.say(Word::Mark(Mark { lineage, gives_way, fingerprint }), &view);
-                self.stage = Stage::Marked;
+                self.announce(
+                    Announcement::Summary(Summary { lineage, yields, fingerprint }),
+                    &view,
+                );
+                self.stage = Stage::Summarized;
             }
-            Stage::Marked => {
-                if let Some(choice) = self.words.choice(&view) {
+            Stage::Summarized => {
+                if let Some(choice) = self.announcements.choice(&view) {
                     self.stage = self.follow(choice);
                 }
             }
             _ => {}
         }
-        if matches!(self.stage, Stage::InStep) {
-            self.duties.extend(self.answers.drain(..).map(|(to, answer)| Duty::Answer(to, answer)));
+        if matches!(self.stage, Stage::InSync) {
+            self.duties
+                .extend(self.held_responses.drain(..).map(|(to, answer)| Duty::Answer(to, answer)));
         }
     }
 
-    fn say(&mut self, word: Word, view: &View) {
-        let ask = Invocation::Values(word.to_call(view.id));
+    fn announce(&mut self, announcement: Announcement, view: &View) {
+        let ask = Invocation::Values(announcement.to_call(view.id));
         let call = Call { to: None, ask, wait: Wait::None, flags: Flags::empty(), filter: None };
         self.duties.push_back(Duty::Call(call));
     }
 
-    /// The choice where copies are not compared: by the views alone.
+    /// Derives the choice from the views alone, for groups that do not compare replicas.
     fn presumed(&self, view: &View) -> Choice {
         let mut holders = self.merged.clone().unwrap_or_else(|| view.members.to_vec());
-        holders.retain(|m| view.contains(*m) && !(self.gives_way && *m == self.local));
+        holders.retain(|m| view.contains(*m) && !(self.yields && *m == self.local));
         if holders.is_empty() {
             holders.push(self.local);
         }
@@ -308,37 +322,38 @@ impl Replicator {
         if !choice.holders.contains(&self.local) {
             return self.fetch(choice, Vec::new());
         }
-        // The same entries by another history: what it has answered may not fit the one that counts.
-        self.generation += u64::from(self.gives_way || self.lineage < choice.lineage);
+        // The entries are equal but the history differs, so earlier responses may be inconsistent
+        // with the surviving history.
+        self.generation += u64::from(self.yields || self.lineage < choice.lineage);
         if self.merged.take().is_some() {
             self.duties.push_back(Duty::Merged(choice.holders, Vec::new()));
         }
-        self.step_in(choice.lineage)
+        self.enter_sync(choice.lineage)
     }
 
-    fn fetch(&mut self, choice: Choice, whys: Vec<String>) -> Stage {
-        if let Some(next) = choice.holders.get(whys.len()) {
+    fn fetch(&mut self, choice: Choice, failures: Vec<String>) -> Stage {
+        if let Some(next) = choice.holders.get(failures.len()) {
             self.duties.push_back(Duty::Fetch(*next));
             self.sources.clone_from(&choice.holders);
-            (self.fetch_runs, self.gives_way) = (true, true);
-            return Stage::Fetching(choice, whys);
+            (self.fetch_running, self.yields) = (true, true);
+            return Stage::Fetching(choice, failures);
         }
-        let why = format!("their map could not be fetched: {}", whys.join("; "));
+        let why = format!("failed to fetch the surviving replica: {}", failures.join("; "));
         self.duties.push_back(Duty::Diverged(choice.holders.clone(), why));
         if self.compares() {
-            return Stage::Astray(choice);
+            return Stage::FetchFailed(choice);
         }
-        // It goes on with what it has, as members of JGroups do.
-        (self.merged, self.gives_way) = (None, false);
-        Stage::InStep
+        // Continue with the local replica, as JGroups members do.
+        (self.merged, self.yields) = (None, false);
+        Stage::InSync
     }
 
-    fn step_in(&mut self, lineage: u64) -> Stage {
+    fn enter_sync(&mut self, lineage: u64) -> Stage {
         let primary =
             self.view.as_ref().filter(|v| self.primary_status == Some((v.id, PrimaryStatus::Yes)));
         self.lineage = lineage.max(primary.map_or(0, |v| v.id.id + 1));
-        self.gives_way = false;
-        Stage::InStep
+        self.yields = false;
+        Stage::InSync
     }
 }
 

@@ -1,4 +1,4 @@
-//! What changes do, what joiners are given, and whose copy goes on.
+//! Tests of map changes, snapshots and the choice of the surviving partition.
 
 use super::*;
 use crate::View;
@@ -20,13 +20,13 @@ fn put(key: &str, value: i32) -> Change {
 fn with(entries: &[(&str, i32)]) -> Replica {
     let mut r = Replica::default();
     for (key, value) in entries {
-        r.carry_out(put(key, *value));
+        r.apply(put(key, *value));
     }
     r
 }
 
 #[test]
-fn every_change_answers_and_differs_as_in_java() {
+fn map_changes_have_java_semantics() {
     let (k, one, two) = (text("k"), Value::Int(1), Value::Int(2));
     let key = || k.clone();
     let cases = [
@@ -69,13 +69,13 @@ fn every_change_answers_and_differs_as_in_java() {
     ];
     for (before, change, reply, after) in cases {
         let mut r = before.map_or_else(Replica::default, |v| with(&[("k", v)]));
-        let carried = r.carry_out(change.clone());
-        assert_eq!(carried.reply, reply, "{change:?} of {before:?}");
+        let applied = r.apply(change.clone());
+        assert_eq!(applied.reply, reply, "{change:?} of {before:?}");
         assert_eq!(r.get(&k), after.map(Value::Int).as_ref(), "{change:?} of {before:?}");
         let (before, now) = (before.map(Value::Int), after.map(Value::Int));
         let expected = Difference { key: key(), before: before.clone(), now: now.clone() };
         let expected = if before == now { vec![] } else { vec![expected] };
-        assert_eq!(carried.differences, expected, "{change:?}");
+        assert_eq!(applied.differences, expected, "{change:?}");
     }
 }
 
@@ -83,13 +83,13 @@ fn every_change_answers_and_differs_as_in_java() {
 fn keys_of_different_types_are_different_keys() {
     let mut r = with(&[]);
     for key in [Value::Int(1), Value::Long(1), text("1")] {
-        r.carry_out(Change::Put { key, value: Value::Bool(true) });
+        r.apply(Change::Put { key, value: Value::Bool(true) });
     }
     assert_eq!(r.len(), 3);
 }
 
 #[test]
-fn a_change_survives_its_call() {
+fn change_round_trips_through_its_rpc() {
     let (key, value) = (text("k"), Value::Int(1));
     for change in [
         put("k", 1),
@@ -101,7 +101,7 @@ fn a_change_survives_its_call() {
         Change::ReplaceIfEquals { key, expected: value.clone(), value },
         Change::Clear,
     ] {
-        let MethodCall { method, args } = change.to_call().expect("it is possible");
+        let MethodCall { method, args } = change.to_call().expect("a valid change");
         let Method::Numbered(n) = method else { panic!("{method:?}") };
         assert!(Change::methods().contains(&n));
         assert_eq!(Change::of_call(n, args), Ok(change));
@@ -109,7 +109,7 @@ fn a_change_survives_its_call() {
 }
 
 #[test]
-fn what_cannot_be_in_a_map_is_refused_from_both_sides() {
+fn invalid_entries_fail_to_encode_and_decode() {
     let java = || Value::Java(Bytes::from_static(b"\xac\xed\0\x05"));
     let long = || text(&"ü".repeat(20_000));
     for (key, value, why) in [
@@ -140,7 +140,7 @@ fn what_cannot_be_in_a_map_is_refused_from_both_sides() {
 }
 
 #[test]
-fn a_joiner_has_what_its_provider_had() {
+fn installed_snapshot_equals_the_providers_replica() {
     let provider = with(&[("a", 1), ("b", 2)]);
     let mut joiner = Replica::default();
     joiner.install(&provider.snapshot().expect("values only")).expect("a map");
@@ -148,7 +148,7 @@ fn a_joiner_has_what_its_provider_had() {
 }
 
 #[test]
-fn what_is_given_up_is_named() {
+fn install_reports_the_entries_that_differ() {
     let mut ours = with(&[("same", 1), ("other", 1), ("mine", 1)]);
     let theirs = with(&[("same", 1), ("other", 2), ("yours", 2)]);
     let mut lost = ours.install(&theirs.snapshot().expect("values only")).expect("a map");
@@ -162,7 +162,7 @@ fn what_is_given_up_is_named() {
 }
 
 #[test]
-fn a_state_that_cannot_be_taken_changes_nothing() {
+fn invalid_state_leaves_the_replica_unchanged() {
     let mut r = with(&[("k", 1)]);
     let before = r.clone();
     let null: Vec<(Value, Value)> = vec![(text("k"), Value::Null)];
@@ -173,31 +173,31 @@ fn a_state_that_cannot_be_taken_changes_nothing() {
 }
 
 #[test]
-fn values_of_javas_own_classes_are_kept_and_cannot_be_given() {
+fn java_objects_are_stored_but_prevent_snapshots() {
     let mut r = Replica::default();
     let blob = Value::Java(Bytes::from_static(b"\xac\xed\0\x05x"));
-    r.carry_out(Change::Put { key: text("k"), value: blob.clone() });
+    r.apply(Change::Put { key: text("k"), value: blob.clone() });
     assert_eq!(r.get(&text("k")), Some(&blob));
     assert_eq!(r.snapshot(), Err(Unsuitable::Objects));
 }
 
-fn merged(members: &[u64], parts: &[&[u64]]) -> View {
+fn merged(members: &[u64], partitions: &[&[u64]]) -> View {
     let ids = |of: &[u64]| of.iter().map(|m| id(*m)).collect::<Vec<_>>();
     let mut v = View::new(9, id(members[0]), ids(members));
-    v.subgroups = parts.iter().map(|p| View::new(8, id(p[0]), ids(p))).collect();
+    v.subgroups = partitions.iter().map(|p| View::new(8, id(p[0]), ids(p))).collect();
     v
 }
 
 #[test]
-fn the_larger_part_goes_on_and_of_two_equal_ones_that_of_the_first_member() {
-    for (members, parts, survives) in [
+fn surviving_partition_is_chosen_by_size_then_rank() {
+    for (members, partitions, survives) in [
         (&[1, 2, 3][..], &[&[1][..], &[2, 3]][..], Some(&[2, 3][..])),
         (&[2, 1, 3, 4], &[&[1, 3], &[2, 4]], Some(&[2, 4])),
-        // Who is not in the merged view does not count.
+        // Members outside the merged view are not counted.
         (&[1, 2], &[&[1], &[2, 3, 4]], Some(&[1])),
         (&[1, 2], &[], None),
     ] {
-        let found = surviving_part(&merged(members, parts)).map(|p| p.members);
+        let found = surviving_partition(&merged(members, partitions)).map(|p| p.members);
         let expected = survives.map(|s| s.iter().map(|m| id(*m)).collect::<Vec<_>>());
         assert_eq!(found, expected);
     }

@@ -1,9 +1,9 @@
-//! The caller's half: who was called, who has answered, and how a call ends.
+//! The caller's side of RPC, which tracks the targets and responses of each pending RPC.
 //!
-//! The targets of a call are those of the view in which it is made: members that leave are decided
-//! by the view without them, joiners are never waited for. A call ends when every target is decided,
-//! when its mode has the values it asks for, at its deadline, or when the channel is closed; what
-//! comes later is dropped and counted.
+//! The targets come from the view in which the RPC starts. A target that leaves is resolved by the
+//! first view without it, and members that join later are never awaited. An RPC ends when all
+//! targets are resolved, when its [`Wait`] mode is satisfied, at its deadline, or when the channel
+//! closes. Later responses are dropped and counted.
 
 use super::forms::Form;
 use super::{
@@ -23,22 +23,23 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Members, of whom most calls have few.
-type Few = smallvec::SmallVec<[Uuid; 4]>;
+/// A list of members, stored inline because most RPCs have few targets.
+type Members = smallvec::SmallVec<[Uuid; 4]>;
 
-/// Calls that are not over.
+/// The pending RPCs of this member.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     last_id: i64,
     pending: BTreeMap<i64, Pending>,
     by_op: BTreeMap<OpId, i64>,
-    /// Requests that flow control has not admitted yet: of which call, and for whom.
+    /// Requests that flow control has not admitted yet, with the RPC id and the unicast
+    /// destination.
     unadmitted: BTreeMap<u64, (i64, Option<Uuid>)>,
     last_key: u64,
     counters: Counters,
 }
 
-/// What became of calls and answers.
+/// Statistics of RPCs and responses.
 #[derive(Debug, Default)]
 struct Counters {
     begun: u64,
@@ -60,7 +61,7 @@ struct Pending {
     targets: Vec<Target>,
     /// The view from which the targets were taken.
     view: Option<ViewId>,
-    /// Requests that flow control has neither admitted nor refused.
+    /// The number of requests that flow control has neither admitted nor refused.
     unadmitted: usize,
 }
 
@@ -74,7 +75,7 @@ struct Target {
 enum State {
     /// The request waits for flow control.
     Waiting,
-    /// The request has left.
+    /// The request was sent.
     Called,
     Decided(Status),
 }
@@ -86,13 +87,13 @@ impl Target {
 }
 
 impl Calls {
-    /// Whether another call can be made.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Returns whether another RPC can be started.
+    pub(crate) fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_CALLS
     }
 
-    /// Makes a call of the entry layer's `token`, and returns the requests, which carry tokens of
-    /// their own. A call that has nobody to wait for is over at once.
+    /// Starts an RPC that will resolve `token`, and returns its request messages, which carry their
+    /// own tokens. An RPC without a reachable target ends immediately.
     pub(crate) fn begin(
         &mut self,
         op: OpId,
@@ -105,7 +106,7 @@ impl Calls {
         self.last_id += 1;
         let id = self.last_id;
         let (form, targets) = targets(&call, cx);
-        let open: Few = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
+        let open: Members = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
         let named = targets.len();
         let wait = call.wait;
         let (filter, view) = (call.filter.clone(), cx.group().view.as_ref().map(|v| v.id));
@@ -118,9 +119,11 @@ impl Calls {
         requests
     }
 
-    /// One multicast if everybody is called, or everybody else; else a unicast for each. A multicast
-    /// also comes to those who join, or come back by a merge, while it is on its way, and no list of
-    /// members can exclude whom the caller does not know yet.
+    /// Builds the requests: one multicast if the targets are all members or all other members, and
+    /// otherwise one unicast per target.
+    ///
+    /// A multicast also reaches members that join or merge while it is in flight, and an exclusion
+    /// list cannot name members that the caller does not know yet.
     fn requests(
         &mut self,
         id: i64,
@@ -131,8 +134,8 @@ impl Calls {
         cx: &mut Cx<'_>,
     ) -> Vec<Message> {
         let members = cx.group().members();
-        // What only members of this toolkit understand goes to all only where all are.
-        let common = form != Form::Ours || members.iter().all(|m| capabilities::is_rgroups(*m));
+        // The rgroups format is multicast only if the view has no JGroups member.
+        let common = form != Form::Native || members.iter().all(|m| capabilities::is_rgroups(*m));
         let local = cx.local();
         let all = members.iter().all(|m| *m == local || open.contains(m)) && named == open.len();
         #[cfg(feature = "mutants")]
@@ -162,13 +165,13 @@ impl Calls {
         excluded: Option<Vec<Address>>,
         cx: &mut Cx<'_>,
     ) -> Message {
-        // Java answers every request that has a number.
+        // JGroups responds to every request with a non-zero id.
         let request = if call.wait == Wait::None { 0 } else { id };
         let header = correlator(CorrelatorKind::Request, request, excluded);
         message.headers.put(ProtId::REQUEST_CORRELATOR, header);
         message.flags |= call.flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
         if message.has(Flags::NO_RELIABILITY) {
-            // A lost one would take its credit with it.
+            // The credit of a lost unreliable request would never be returned.
             message.flags |= Flags::NO_FC;
         }
         if matches!(message.body, Body::Object(_)) {
@@ -189,7 +192,7 @@ impl Calls {
         message
     }
 
-    /// A request was admitted, or will not be sent.
+    /// Handles the result of sending a request: admitted by flow control, or refused.
     pub(crate) fn sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         let Some((id, to)) = self.unadmitted.remove(&key) else { return };
         let Some(pending) = self.pending.get_mut(&id) else { return };
@@ -203,12 +206,12 @@ impl Calls {
             }
             Err(why) => why,
         };
-        let nothing_left = !pending.targets.iter().any(|t| matches!(t.state, State::Called));
-        let of_all = matches!(
+        let none_sent = !pending.targets.iter().any(|t| matches!(t.state, State::Called));
+        let affects_all = matches!(
             refused,
             SendRefusal::Closed | SendRefusal::NotPrimary | SendRefusal::TooLarge { .. }
         );
-        if nothing_left && of_all {
+        if none_sent && affects_all {
             if let Some(pending) = self.remove(id, cx) {
                 cx.resolve(pending.token, Err(refused));
             }
@@ -223,7 +226,7 @@ impl Calls {
         self.end_if_done(id, cx);
     }
 
-    /// An answer of `from` arrived.
+    /// Decodes and handles a response message from `from`.
     pub(crate) fn arrived(
         &mut self,
         from: Uuid,
@@ -232,19 +235,19 @@ impl Calls {
         cx: &mut Cx<'_>,
     ) {
         let Some(pending) = self.pending.get(&header.request) else {
-            // Numbers that were never given out are not late.
+            // A response to an id that was never assigned is foreign, not late.
             let known = (1..=self.last_id).contains(&header.request);
             let counter = if known { &mut self.counters.late } else { &mut self.counters.foreign };
             *counter += 1;
             return;
         };
-        match forms::read_answer(pending.form, header.kind, body) {
+        match forms::read_response(pending.form, header.kind, body) {
             Some(answer) => self.answered(from, header.request, answer, cx),
             None => self.counters.unreadable += 1,
         }
     }
 
-    /// `from` has answered call `id`.
+    /// Records the response of `from` to the RPC `id`.
     pub(crate) fn answered(&mut self, from: Uuid, id: i64, answer: CallAnswer, cx: &mut Cx<'_>) {
         let Some(pending) = self.pending.get_mut(&id) else {
             self.counters.late += 1;
@@ -272,29 +275,29 @@ impl Calls {
         self.end_if_done(id, cx);
     }
 
-    /// Members that left will not answer any more, even if a merge has brought them back. Joiners
-    /// were not called.
+    /// Installs a view. Resolves the targets that have left, including those that returned in a
+    /// merge, because they will not respond.
     pub(crate) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let stays = |m: Uuid| view.contains(m) && !view.reunites(local, m);
+        let survives = |m: Uuid| view.contains(m) && !view.reunites(local, m);
         #[cfg(feature = "mutants")]
         let merged = cx.mutant(Mutant::MergedTargetsAwaited);
         #[cfg(feature = "mutants")]
-        let stays = |m: Uuid| stays(m) || (merged && view.contains(m));
+        let survives = |m: Uuid| survives(m) || (merged && view.contains(m));
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
-            // A view that a state transfer held back may be older than the call.
-            let is_news = |p: &&mut Pending| p.view.is_none_or(|v| v.id < view.id.id);
-            let Some(pending) = self.pending.get_mut(&id).filter(is_news) else { continue };
-            for t in pending.targets.iter_mut().filter(|t| t.is_open() && !stays(t.member)) {
+            // A view that was held during a state transfer may be older than the RPC.
+            let is_newer = |p: &&mut Pending| p.view.is_none_or(|v| v.id < view.id.id);
+            let Some(pending) = self.pending.get_mut(&id).filter(is_newer) else { continue };
+            for t in pending.targets.iter_mut().filter(|t| t.is_open() && !survives(t.member)) {
                 t.state = State::Decided(Status::Left);
             }
             self.end_if_done(id, cx);
         }
     }
 
-    /// The time of the call is over. Whether some of its requests still wait to be sent, which they
-    /// must not any more.
+    /// Ends an RPC at its deadline. Returns whether some of its requests are still queued and must
+    /// be withdrawn.
     pub(crate) fn expire(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
         let Some(id) = self.by_op.get(&op).copied() else { return false };
         let Some(pending) = self.pending.get_mut(&id) else { return false };
@@ -312,7 +315,7 @@ impl Calls {
         waits
     }
 
-    /// The caller gave the call up. As [`Calls::expire`] says.
+    /// Cancels an RPC. Returns whether some of its requests are still queued and must be withdrawn.
     pub(crate) fn withdraw(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
         let Some(pending) = self.by_op.get(&op).copied().and_then(|id| self.remove(id, cx)) else {
             return false;
@@ -322,7 +325,7 @@ impl Calls {
         pending.unadmitted > 0
     }
 
-    /// The channel is closed.
+    /// Fails all pending RPCs because the channel is closed.
     pub(crate) fn close(&mut self, cx: &mut Cx<'_>) {
         self.by_op.clear();
         for pending in core::mem::take(&mut self.pending).into_values() {
@@ -348,14 +351,14 @@ impl Calls {
 
     fn end(&mut self, id: i64, cx: &mut Cx<'_>) {
         let Some(pending) = self.remove(id, cx) else { return };
-        let row = |t: Target| MemberResponse {
+        let response = |t: Target| MemberResponse {
             member: t.member,
             status: match t.state {
                 State::Decided(status) => status,
                 State::Waiting | State::Called => Status::NotAwaited,
             },
         };
-        let rows = pending.targets.into_iter().map(row).collect();
+        let rows = pending.targets.into_iter().map(response).collect();
         cx.complete::<Call>(pending.token, CallOutcome { rows });
     }
 
@@ -380,7 +383,7 @@ impl Calls {
 }
 
 impl Pending {
-    /// The mode has what it asks for, or nobody is left to wait for.
+    /// Returns whether the wait mode is satisfied or all targets are resolved.
     fn is_done(&self) -> bool {
         let open = self.targets.iter().any(Target::is_open);
         let value = |t: &&Target| matches!(t.state, State::Decided(Status::Answered(_)));
@@ -403,7 +406,7 @@ impl Pending {
     }
 }
 
-/// The header of a request or answer; with `excluded` those ignore it.
+/// Builds the header of a request or response. The members in `excluded` ignore the message.
 pub(crate) fn correlator(
     kind: CorrelatorKind,
     request: i64,
@@ -413,9 +416,9 @@ pub(crate) fn correlator(
     Header::Correlator(CorrelatorHeader { kind, request, correlator, excluded })
 }
 
-/// Who is called, each once, and the form that all who can be called understand.
+/// Returns the request format that all reachable targets understand, and the deduplicated targets.
 fn targets(call: &Call, cx: &Cx<'_>) -> (Form, Vec<Target>) {
-    let mut members = Few::new();
+    let mut members = Members::new();
     match &call.to {
         None => members.extend_from_slice(cx.group().members()),
         Some(to) => to.iter().for_each(|m| {
@@ -424,17 +427,17 @@ fn targets(call: &Call, cx: &Cx<'_>) -> (Form, Vec<Target>) {
             }
         }),
     }
-    let all_ours =
+    let all_rgroups =
         members.iter().filter(|m| cx.is_member(**m)).all(|m| capabilities::is_rgroups(*m));
     let form = match call.ask {
-        Invocation::Values(_) if !all_ours => Form::Object,
-        Invocation::Values(_) | Invocation::Bytes { .. } => Form::Ours,
+        Invocation::Values(_) if !all_rgroups => Form::Object,
+        Invocation::Values(_) | Invocation::Bytes { .. } => Form::Native,
     };
     let target = |member: Uuid| {
         let unreachable = match form {
             _ if !cx.is_member(member) => Some(Unreachable::NotMember),
-            Form::Ours if !capabilities::is_rgroups(member) => Some(Unreachable::OnlyValues),
-            Form::Ours | Form::Object | Form::Plain => None,
+            Form::Native if !capabilities::is_rgroups(member) => Some(Unreachable::OnlyValues),
+            Form::Native | Form::Object | Form::Plain => None,
         };
         let state =
             unreachable.map_or(State::Waiting, |why| State::Decided(Status::Unreachable(why)));

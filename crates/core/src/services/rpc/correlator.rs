@@ -50,7 +50,7 @@ impl Correlator {
         if call.ask.is_control() {
             return None;
         }
-        if !self.client.has_room() {
+        if !self.client.has_capacity() {
             return Some(SendRefusal::TooManyCalls { limit: MAX_CALLS as u64 });
         }
         let limit = cx.ask_below(|reply| Query::QueueFull(reply))?;

@@ -1,20 +1,20 @@
-//! What requests and answers look like inside messages.
+//! The payload formats of RPC requests and responses.
 //!
-//! Between members of this toolkit both are the bytes of a BytesMessage, as an application's own
-//! would be: nothing in it but its length concerns anybody who is not its receiver
-//! (docs/reference/wire-extensions.md). With members of JGroups requests are ObjectMessages with a MethodCall,
-//! or what a `MessageDispatcher` sends, and the answer has the form of its request.
+//! Between rgroups members, both are the payload of a BytesMessage. Like an application's payload,
+//! it is opaque to everything but its receiver (docs/reference/wire-extensions.md). With JGroups
+//! members, a request is an ObjectMessage with a MethodCall, or the bytes that a
+//! `MessageDispatcher` sends. A response has the format of its request.
 //!
-//! | bytes | request in our form |
+//! | bytes | request in the rgroups format |
 //! |-------|-------|
-//! | 1 | 1: a method with bytes, 2: a method with values |
-//! | clong | for how many milliseconds the caller still waits |
-//! | … | 1: str method, then all its bytes; 2: a MethodCall |
+//! | 1 | 1 byte arguments, 2 value arguments |
+//! | clong | the caller's remaining timeout, in milliseconds |
+//! | … | 1: str method, then the argument bytes; 2: a MethodCall |
 //!
-//! | bytes | answer in our form |
+//! | bytes | response in the rgroups format |
 //! |-------|-------|
-//! | 1 | RSP: 1 bytes, 2 a value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 unreadable, 4 in the state |
-//! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str words |
+//! | 1 | RSP: 1 bytes, 2 value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 malformed, 4 covered by the state, 5 missing from the state |
+//! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str message |
 
 use super::{CallAnswer, Failure, Invocation, Reply};
 use crate::wire::header::CorrelatorKind;
@@ -27,11 +27,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// How a request is written, and with it its answer.
+/// The format of a request, which its response also uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// For members of this toolkit.
-    Ours,
+    /// The rgroups format.
+    Native,
     /// A MethodCall in an ObjectMessage.
     Object,
     /// The bytes of a `MessageDispatcher`.
@@ -47,23 +47,22 @@ const UNREADABLE: u8 = 3;
 const IN_STATE: u8 = 4;
 const MISSING_FROM_STATE: u8 = 5;
 
-/// The payload of a request; what is in `ask` decides with `form` whether that is possible, which is
-/// asked before.
-pub(crate) fn write_request(ask: &Invocation, form: Form, left: Duration) -> Body {
-    let head = |kind: u8, room: usize| {
-        let mut out = Vec::with_capacity(16 + room);
+/// Encodes the payload of a request. The caller must have checked that `form` can express `ask`.
+pub(crate) fn write_request(ask: &Invocation, form: Form, remaining: Duration) -> Body {
+    let head = |kind: u8, capacity: usize| {
+        let mut out = Vec::with_capacity(16 + capacity);
         out.u8(kind);
-        out.clong(i64::try_from(left.as_millis()).unwrap_or(i64::MAX));
+        out.clong(i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX));
         out
     };
     match (ask, form) {
-        (Invocation::Bytes { method, args }, Form::Ours) => {
+        (Invocation::Bytes { method, args }, Form::Native) => {
             let mut out = head(BYTES, method.len() + args.len());
             out.str(Some(method));
             out.put(args);
             Body::bytes(out)
         }
-        (Invocation::Values(call), Form::Ours) => {
+        (Invocation::Values(call), Form::Native) => {
             let mut out = head(VALUES, 64);
             call.encode(&mut out);
             Body::bytes(out)
@@ -75,15 +74,15 @@ pub(crate) fn write_request(ask: &Invocation, form: Form, left: Duration) -> Bod
     }
 }
 
-/// A request as it came, and for how long its caller waits, if it says so. `None`: it cannot be
-/// read; the form to say so is returned with it.
+/// Decodes a request into its invocation and the caller's remaining timeout, if it carries one. A
+/// malformed request yields `None`. The format for the response is returned in either case.
 pub(crate) fn read_request(
-    ours: bool,
+    from_rgroups: bool,
     body: &Body,
 ) -> (Form, Option<(Invocation, Option<Duration>)>) {
     match body {
-        Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } if ours => {
-            (Form::Ours, read_ours(bytes))
+        Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } if from_rgroups => {
+            (Form::Native, read_native(bytes))
         }
         Body::Bytes(bytes) | Body::Nio { bytes, .. } => {
             let args = bytes.clone().unwrap_or_default();
@@ -106,10 +105,10 @@ pub(crate) fn read_request(
     }
 }
 
-fn read_ours(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
+fn read_native(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
     let mut r = Reader::new(bytes.clone());
     let kind = r.u8("request").ok()?;
-    let left = u64::try_from(r.clong("deadline").ok()?).ok()?;
+    let remaining = u64::try_from(r.clong("deadline").ok()?).ok()?;
     let ask = match kind {
         BYTES => {
             let method = r.str("method").ok()??;
@@ -122,17 +121,17 @@ fn read_ours(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
         }
         _ => return None,
     };
-    Some((ask, Some(Duration::from_millis(left))))
+    Some((ask, Some(Duration::from_millis(remaining))))
 }
 
-/// What says an answer: the kind of its header, and its payload.
-pub(crate) fn write_answer(answer: &CallAnswer, form: Form) -> (CorrelatorKind, Body) {
+/// Encodes a response into its header kind and payload.
+pub(crate) fn write_response(answer: &CallAnswer, form: Form) -> (CorrelatorKind, Body) {
     let kind = match answer {
         CallAnswer::Done(_) => CorrelatorKind::Response,
         CallAnswer::Failed(_) | CallAnswer::NoSuchMethod => CorrelatorKind::Failure,
     };
     let body = match (answer, form) {
-        (CallAnswer::Done(reply), Form::Ours) => Body::bytes(ours_of(reply)),
+        (CallAnswer::Done(reply), Form::Native) => Body::bytes(encode_reply(reply)),
         (CallAnswer::Done(Reply::Value(value)), Form::Object) => value_body(value),
         (CallAnswer::Done(Reply::Bytes(bytes)), Form::Object) => {
             value_body(&Value::Bytes(bytes.clone()))
@@ -142,8 +141,8 @@ pub(crate) fn write_answer(answer: &CallAnswer, form: Form) -> (CorrelatorKind, 
             Form::Plain,
         ) => Body::Bytes(Some(bytes.clone())),
         (CallAnswer::Done(Reply::Value(value)), Form::Plain) => Body::Bytes(Some(buffer(value))),
-        (CallAnswer::Failed(failure), Form::Ours) => Body::bytes(ours_of_failure(failure)),
-        (CallAnswer::NoSuchMethod, Form::Ours) => Body::bytes([NO_SUCH_METHOD].to_vec()),
+        (CallAnswer::Failed(failure), Form::Native) => Body::bytes(encode_failure(failure)),
+        (CallAnswer::NoSuchMethod, Form::Native) => Body::bytes([NO_SUCH_METHOD].to_vec()),
         (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, Form::Object) => {
             value_body(&exception(answer))
         }
@@ -154,18 +153,18 @@ pub(crate) fn write_answer(answer: &CallAnswer, form: Form) -> (CorrelatorKind, 
     (kind, body)
 }
 
-/// Whether the payload of an answer is a serialised object, for JGroups: those of ObjectMessages,
-/// and what a `MessageDispatcher` is given that is no plain bytes.
+/// Returns whether JGroups must treat a response's payload as a serialized object. This applies to
+/// non-null ObjectMessages, and to `MessageDispatcher` responses other than plain bytes.
 pub(crate) fn is_serialized(answer: &CallAnswer, form: Form, body: &Body) -> bool {
     let plain = matches!(answer, CallAnswer::Done(Reply::Bytes(_) | Reply::Value(Value::Bytes(_))));
     match form {
-        Form::Ours => false,
+        Form::Native => false,
         Form::Object => matches!(body, Body::Object(Some(_))),
         Form::Plain => !plain,
     }
 }
 
-fn ours_of(reply: &Reply) -> Vec<u8> {
+fn encode_reply(reply: &Reply) -> Vec<u8> {
     match reply {
         Reply::Bytes(bytes) => {
             let mut out = Vec::with_capacity(1 + bytes.len());
@@ -182,7 +181,7 @@ fn ours_of(reply: &Reply) -> Vec<u8> {
     }
 }
 
-fn ours_of_failure(failure: &Failure) -> Vec<u8> {
+fn encode_failure(failure: &Failure) -> Vec<u8> {
     let mut out = Vec::new();
     match failure {
         Failure::Error { class, message } => {
@@ -198,34 +197,34 @@ fn ours_of_failure(failure: &Failure) -> Vec<u8> {
     out
 }
 
-/// A failure as an exception of the Java library.
+/// Converts a failure into a serialized exception of the Java standard library.
 fn exception(answer: &CallAnswer) -> Value {
-    let (exception, words) = match answer {
+    let (exception, text) = match answer {
         CallAnswer::Failed(Failure::Error { message, .. }) => {
             (JavaException::Runtime, message.as_str())
         }
         CallAnswer::Failed(Failure::Overloaded) => {
-            (JavaException::Runtime, "overloaded: too many requests are running here")
+            (JavaException::Runtime, "overloaded: too many concurrent requests")
         }
         CallAnswer::Failed(Failure::Unreadable) => {
-            (JavaException::Runtime, "the request cannot be read here: it is no call with values")
+            (JavaException::Runtime, "failed to decode the request: not a MethodCall with values")
         }
         CallAnswer::Failed(Failure::CoveredByState) => (
             JavaException::Runtime,
-            "not carried out here: the state that this member was given contains what it did",
+            "not executed: the state that this member fetched already contains the effect",
         ),
         CallAnswer::Failed(Failure::MissingFromState) => (
             JavaException::Runtime,
-            "not carried out here: the state that this member fetched lacks the call",
+            "not executed: the state that this member fetched lacks the RPC",
         ),
         CallAnswer::NoSuchMethod | CallAnswer::Done(_) => {
-            (JavaException::NoSuchMethod, "there is no handler of this name here")
+            (JavaException::NoSuchMethod, "no handler is registered for this method")
         }
     };
-    Value::Java(throwable::write(exception, words))
+    Value::Java(throwable::write(exception, text))
 }
 
-/// A value in an ObjectMessage, wrapped as Java does (WIRE §30.2).
+/// Builds the ObjectMessage body for a value, wrapped as by JGroups `ObjectMessage`.
 fn value_body(value: &Value) -> Body {
     match value {
         Value::Null => Body::Object(None),
@@ -240,23 +239,23 @@ fn buffer(value: &Value) -> Bytes {
     out.into()
 }
 
-/// An answer as it came; `None` if it cannot be one to a request of this form.
-pub(crate) fn read_answer(form: Form, kind: CorrelatorKind, body: &Body) -> Option<CallAnswer> {
+/// Decodes a response. Returns `None` if it is not valid for a request in the format `form`.
+pub(crate) fn read_response(form: Form, kind: CorrelatorKind, body: &Body) -> Option<CallAnswer> {
     let thrown = match (form, kind) {
         (_, CorrelatorKind::Request) => return None,
-        (Form::Ours, CorrelatorKind::Response) => {
+        (Form::Native, CorrelatorKind::Response) => {
             let mut r = Reader::new(body.as_bytes()?.clone());
-            return Some(CallAnswer::Done(match r.u8("answer").ok()? {
+            return Some(CallAnswer::Done(match r.u8("response").ok()? {
                 BYTES => Reply::Bytes(r.rest()),
                 VALUES => {
                     let value = Value::decode_stream(&mut r).ok()?;
-                    r.finish("answer").ok()?;
+                    r.finish("response").ok()?;
                     Reply::Value(value)
                 }
                 _ => return None,
             }));
         }
-        (Form::Ours, CorrelatorKind::Failure) => return read_failure(body.as_bytes()?),
+        (Form::Native, CorrelatorKind::Failure) => return read_failure(body.as_bytes()?),
         (Form::Object | Form::Plain, CorrelatorKind::Response) => {
             return value_of(body).map(|v| CallAnswer::Done(Reply::Value(v)));
         }
@@ -270,7 +269,7 @@ pub(crate) fn read_answer(form: Form, kind: CorrelatorKind, body: &Body) -> Opti
     if class.as_deref() == Some("java.lang.NoSuchMethodException") {
         return Some(CallAnswer::NoSuchMethod);
     }
-    let message = thrown.and_then(|t| t.message).unwrap_or_else(|| "no text".to_string());
+    let message = thrown.and_then(|t| t.message).unwrap_or_else(|| "no message".to_string());
     Some(CallAnswer::Failed(Failure::Error { class, message }))
 }
 
@@ -278,7 +277,7 @@ fn read_failure(bytes: &Bytes) -> Option<CallAnswer> {
     let mut r = Reader::new(bytes.clone());
     let answer = match r.u8("failure").ok()? {
         ERROR => CallAnswer::Failed(Failure::Error {
-            class: r.str("kind of error").ok()?,
+            class: r.str("error kind").ok()?,
             message: r.str("error").ok()?.unwrap_or_default(),
         }),
         NO_SUCH_METHOD => CallAnswer::NoSuchMethod,
@@ -292,7 +291,8 @@ fn read_failure(bytes: &Bytes) -> Option<CallAnswer> {
     Some(answer)
 }
 
-/// The value that a JGroups member answers with. What is no value of JGroups stays an opaque blob.
+/// Decodes the value in a JGroups member's response. An object that is not a JGroups value remains
+/// an opaque blob.
 fn value_of(body: &Body) -> Option<Value> {
     Some(match body {
         Body::Empty | Body::Object(None) | Body::Bytes(None) | Body::Nio { bytes: None, .. } => {

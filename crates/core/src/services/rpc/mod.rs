@@ -1,13 +1,15 @@
-//! Calls of methods at other members, and their answers (`RequestCorrelator`, WIRE §30).
+//! Remote procedure calls between members (JGroups `RequestCorrelator`).
 //!
-//! A call goes to all members, to some, or to one, and ends with one row per target that says what
-//! became of it there. [`client`] is the caller's half, [`server`] the half of whoever is called,
-//! [`forms`] what both write into messages. Neither half ever runs a handler or waits for one: a
-//! request is told to the application ([`AppEvent::Requested`](crate::AppEvent)), which answers when
-//! it can ([`Command::AnswerRequest`](crate::Command)), in any order. So no handler holds up what
-//! arrives, and calls within handlers nest as deep as they like.
+//! An RPC targets all members, a subset, or one member, and ends with one [`MemberResponse`] per
+//! target. [`client`] is the caller's side, [`server`] is the target's side, and [`forms`] encodes
+//! the payloads.
 //!
-//! The entry layer owns both halves: requests stand in its lines with all other messages.
+//! This module never runs a handler or waits for one. It emits each request as a [`Requested`]
+//! notice, and the application submits a [`Respond`] when it is ready, in any order. A handler
+//! therefore never blocks incoming messages, and RPCs made from handlers can nest to any depth.
+//!
+//! The [`Correlator`] layer owns both sides. It sits above admission, so requests share the
+//! admission queues with all other messages.
 
 pub(crate) mod client;
 mod correlator;
@@ -33,28 +35,28 @@ pub const SERVICE: ServiceId = ServiceId("RPC");
 /// exempt from [`MAX_CALLS`], and no transferred state contains its effect.
 pub const CONTROL_METHOD: i16 = 0x5247;
 
-/// How many calls of one member may be unanswered; more are refused
-/// ([`SendRefusal::TooManyCalls`](crate::SendRefusal)).
+/// Maximum number of pending RPCs of one member. Further RPCs are refused with
+/// [`SendRefusal::TooManyCalls`](crate::SendRefusal).
 pub const MAX_CALLS: usize = 16_384;
-/// How many requests one member works on at a time; more are answered with
+/// Maximum number of requests that one member handles concurrently. Further requests fail with
 /// [`Failure::Overloaded`].
 pub const MAX_RUNNING: usize = 4_096;
-/// How many bytes the requests may have that one member works on at a time, as above. One request of
-/// any size is always taken.
+/// Maximum total size of the requests that one member handles concurrently, in bytes. Further
+/// requests fail with [`Failure::Overloaded`]. A single request is accepted regardless of its size.
 pub const MAX_RUNNING_BYTES: u64 = 64_000_000;
 
-/// A call.
+/// An RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Who is called; `None`: every member of the view.
+    /// The targets, or `None` for all members of the view.
     pub to: Option<Vec<Uuid>>,
-    /// What is called.
+    /// The method and its arguments.
     pub ask: Invocation,
-    /// Whose answers are awaited.
+    /// The responses to wait for.
     pub wait: Wait,
-    /// Flags of the request, and of the answers.
+    /// The message flags of the request and its responses.
     pub flags: Flags,
-    /// Which values count; `None`: all.
+    /// Selects the acceptable replies. `None` accepts all.
     pub filter: Option<Filter>,
 }
 
@@ -77,7 +79,8 @@ impl ServiceRequest for Respond {
     type Output = ();
 }
 
-/// Says whether the value of a member counts (`RspFilter.isAcceptable`). Equal to its clones only.
+/// Decides whether a member's reply is acceptable (JGroups `RspFilter.isAcceptable`). A filter is
+/// equal only to its clones.
 #[derive(Clone)]
 pub struct Filter(pub Arc<Accepts>);
 
@@ -97,18 +100,20 @@ impl PartialEq for Filter {
 
 impl Eq for Filter {}
 
-/// What is called, and with what.
+/// A method and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Invocation {
-    /// A method with bytes that caller and callee understand. JGroups members cannot be called like
-    /// that: with an empty name it is what a `MessageDispatcher` of theirs sends.
+    /// A method whose arguments are bytes in an application-defined format. JGroups members cannot
+    /// be called this way. A request from a JGroups `MessageDispatcher` arrives in this form, with
+    /// an empty method name.
     Bytes {
-        /// The method.
+        /// The method name.
         method: String,
-        /// Its arguments.
+        /// The encoded arguments.
         args: Bytes,
     },
-    /// A method with values in JGroups' encoding, which members of both toolkits understand.
+    /// A method whose arguments are values in JGroups' encoding. Both rgroups and JGroups members
+    /// understand it.
     Values(MethodCall),
 }
 
@@ -127,127 +132,128 @@ impl Invocation {
     }
 }
 
-/// Whose answers a call waits for.
+/// The responses that an RPC waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wait {
-    /// Nobody's: the call ends when the request is on its way (`GET_NONE`).
+    /// No response: the RPC ends when the request has been sent (`GET_NONE`).
     None,
-    /// The first value (`GET_FIRST`).
+    /// The first acceptable reply (`GET_FIRST`).
     First,
-    /// The values of more than half of the targets (`GET_MAJORITY`).
+    /// Acceptable replies from more than half of the targets (`GET_MAJORITY`).
     Majority,
-    /// Everybody's (`GET_ALL`).
+    /// Responses from all targets (`GET_ALL`).
     #[default]
     All,
 }
 
-/// How a call ended.
+/// The result of an RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallOutcome {
-    /// One row per target: in the order of the view, or as the caller named them.
+    /// One entry per target, in view order or in the order that the caller listed them.
     pub rows: Vec<MemberResponse>,
 }
 
-/// What became of a call at one target. It does not change any more.
+/// The final result of an RPC at one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberResponse {
     /// The target.
     pub member: Uuid,
-    /// What became of it.
+    /// The result at that target.
     pub status: Status,
 }
 
-/// What became of a call at one target.
+/// The result of an RPC at one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It answered.
+    /// The target replied.
     Answered(Reply),
-    /// It answered with a value that the filter of the call does not accept.
+    /// The target replied with a value that the RPC's filter rejected.
     Rejected,
-    /// It said that the call failed there.
+    /// The target reported a failure.
     Failed(Failure),
-    /// It has no such method.
+    /// The target has no such method.
     NoSuchMethod,
-    /// It left the view, or came back by a merge: it will not answer any more. Whether it carried
-    /// the call out is not known.
+    /// The target left the view or returned in a merge, and will not respond. It may or may not
+    /// have executed the request.
     Left,
-    /// It was not called.
+    /// The request was not sent to the target.
     Unreachable(Unreachable),
-    /// The time was over. With `sent` the request was on its way, and may have been carried out;
-    /// without, flow control had not let it go, and it never leaves.
+    /// The RPC timed out. If `sent` is true, the target may have executed the request. Otherwise
+    /// flow control had not admitted the request, and it will never be sent.
     TimedOut {
-        /// The request had left.
+        /// Whether the request was sent.
         sent: bool,
     },
-    /// The call ended before it answered, as its answer was not needed.
+    /// The RPC ended before the target responded, because its response was not needed.
     NotAwaited,
 }
 
-/// Why a target was not called.
+/// The reason why a request was not sent to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreachable {
-    /// It is not in the view.
+    /// The target is not in the view.
     NotMember,
-    /// It is a member of JGroups, which understands values only.
+    /// The target is a JGroups member, which understands only [`Invocation::Values`].
     OnlyValues,
 }
 
-/// A result.
+/// The return value of a method.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Bytes that caller and callee understand.
+    /// Bytes in an application-defined format.
     Bytes(Bytes),
     /// A value in JGroups' encoding.
     Value(Value),
 }
 
-/// Why a call failed where it was to be carried out.
+/// The reason why an RPC failed at a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The handler says so.
+    /// The handler returned an error.
     Error {
-        /// The kind of error; of a Java member the class of its exception.
+        /// The kind of error. For a JGroups member, the class of the Java exception.
         class: Option<String>,
-        /// In words.
+        /// The error message.
         message: String,
     },
-    /// Too many requests are running there. It was not carried out.
+    /// The request was not executed, because the target is handling too many requests.
     Overloaded,
-    /// The request could not be read there. It was not carried out.
+    /// The request was not executed, because the target could not decode it.
     Unreadable,
-    /// It was not carried out there, but the state that the member has just been given by another one
-    /// contains what the call did.
+    /// The request was not executed, but the state that the target has just fetched already
+    /// contains its effect.
     CoveredByState,
-    /// It was not carried out there. The state that the member has just fetched lacks the call and
-    /// contains later messages of the caller.
+    /// The request was not executed. The state that the target has just fetched lacks its effect,
+    /// but contains later messages of the caller.
     MissingFromState,
 }
 
-/// What is answered to a request.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallAnswer {
-    /// It was carried out.
+    /// The method returned this value.
     Done(Reply),
-    /// It failed.
+    /// The request failed.
     Failed(Failure),
     /// There is no such method.
     NoSuchMethod,
 }
 
-/// A request to be carried out by the application.
+/// The notice of a request for the application to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requested {
-    /// Its number here. Every one is to be answered, also if nobody waits for it: until then it
-    /// counts as running.
+    /// The local id of the request. The application must respond to every request, even one that is
+    /// not awaited. Until then, it counts towards [`MAX_RUNNING`].
     pub request: u64,
-    /// Who calls.
+    /// The caller.
     pub from: Uuid,
-    /// What.
+    /// The method and its arguments.
     pub ask: Invocation,
-    /// When the caller stops to wait, if it says so.
+    /// The caller's deadline, if the request carries one.
     pub until: Option<Time>,
-    /// Somebody waits for the answer.
+    /// Whether the caller waits for the response.
     pub awaited: bool,
-    /// It came out of band: it has no place among the other requests of its caller.
+    /// Whether the request arrived out of band, and so is unordered relative to the caller's other
+    /// requests.
     pub oob: bool,
 }

@@ -1,46 +1,46 @@
-//! Which requests of a caller have come: each is carried out at most once.
+//! Deduplicates requests, so that each is executed at most once.
 //!
-//! A caller numbers its calls upwards, but they come in any order (unicasts, multicasts and
-//! out-of-band messages overtake each other), and the numbers of calls to others are missing. So the
-//! last few thousand numbers are kept, and what is older than all of them counts as seen: a request
-//! that late is not carried out, and its caller learns of it by its deadline.
+//! A caller's request ids increase, but they arrive in any order, because unicasts, multicasts and
+//! OOB messages overtake each other. They also have gaps for RPCs to other members. The last
+//! [`WINDOW`] ids are therefore retained, and any older id counts as seen. Such a late request is
+//! not executed, and its RPC times out at the caller.
 
 use crate::{Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-/// Numbers that are kept of one caller.
+/// The number of request ids retained per caller.
 const WINDOW: usize = 8_192;
-/// Former callers of which the last number is kept, in case a merge brings them back: those that left
-/// last.
-const FORMER: usize = 256;
+/// Maximum number of former callers whose highest id is retained, in case they return in a merge.
+/// The most recently departed are kept.
+const MAX_FORMER: usize = 256;
 
-/// The numbers of all callers.
+/// The request ids seen from all callers.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    callers: BTreeMap<Uuid, Numbers>,
+    callers: BTreeMap<Uuid, SeenIds>,
     former: BTreeMap<Uuid, i64>,
-    /// The same members, in the order in which they left.
+    /// The keys of `former`, in order of departure.
     left: VecDeque<Uuid>,
 }
 
-/// The numbers of one caller.
+/// The request ids seen from one caller.
 #[derive(Debug, Default)]
-struct Numbers {
-    /// All up to here count as seen.
+struct SeenIds {
+    /// All ids up to and including this one count as seen.
     floor: i64,
-    /// Ascending; nearly all come at its end.
+    /// The seen ids above `floor`, in ascending order. Nearly all insertions are at the end.
     above: VecDeque<i64>,
 }
 
-impl Numbers {
+impl SeenIds {
     fn first_time(&mut self, number: i64) -> bool {
-        let place = match self.above.back() {
+        let index = match self.above.back() {
             Some(last) if *last >= number => self.above.binary_search(&number).err(),
             Some(_) | None => Some(self.above.len()),
         };
-        let Some(place) = place.filter(|_| number > self.floor) else { return false };
-        self.above.insert(place, number);
+        let Some(index) = index.filter(|_| number > self.floor) else { return false };
+        self.above.insert(index, number);
         if self.above.len() > WINDOW
             && let Some(oldest) = self.above.pop_front()
         {
@@ -51,30 +51,30 @@ impl Numbers {
 }
 
 impl Seen {
-    /// Notes request `number` of `caller`; whether it was not there before.
+    /// Records request `number` of `caller`. Returns whether it is new.
     pub(crate) fn first_time(&mut self, caller: Uuid, number: i64) -> bool {
         let Self { callers, former, left } = self;
-        let numbers = callers.entry(caller).or_insert_with(|| {
+        let ids = callers.entry(caller).or_insert_with(|| {
             let floor = former.remove(&caller);
             if floor.is_some() {
                 left.retain(|m| *m != caller);
             }
-            Numbers { floor: floor.unwrap_or(0), above: VecDeque::new() }
+            SeenIds { floor: floor.unwrap_or(0), above: VecDeque::new() }
         });
-        numbers.first_time(number)
+        ids.first_time(number)
     }
 
-    /// Of callers that left only the highest number stays.
+    /// Installs a view. Retains only the highest id of each caller that has left.
     pub(crate) fn install(&mut self, view: &View) {
         let left = |m: &&Uuid| !view.contains(**m);
         let left: Vec<Uuid> = self.callers.keys().filter(left).copied().collect();
         for caller in left {
-            let Some(numbers) = self.callers.remove(&caller) else { continue };
-            let highest = numbers.above.back().copied().unwrap_or(0).max(numbers.floor);
+            let Some(ids) = self.callers.remove(&caller) else { continue };
+            let highest = ids.above.back().copied().unwrap_or(0).max(ids.floor);
             self.former.insert(caller, highest);
             self.left.push_back(caller);
         }
-        while self.left.len() > FORMER {
+        while self.left.len() > MAX_FORMER {
             if let Some(first) = self.left.pop_front() {
                 self.former.remove(&first);
             }
@@ -88,7 +88,7 @@ mod tests {
     use crate::testing::solo::id;
 
     #[test]
-    fn a_number_is_new_once_in_any_order() {
+    fn request_id_is_new_once_in_any_order() {
         let mut seen = Seen::default();
         for n in [5, 2, 9, 3] {
             assert!(seen.first_time(id(1), n));
@@ -96,21 +96,21 @@ mod tests {
         for n in [2, 3, 5, 9] {
             assert!(!seen.first_time(id(1), n));
         }
-        assert!(seen.first_time(id(2), 5), "every caller counts for itself");
+        assert!(seen.first_time(id(2), 5), "callers are tracked separately");
     }
 
     #[test]
-    fn what_is_older_than_all_that_is_kept_counts_as_seen() {
+    fn request_id_below_the_window_counts_as_seen() {
         let mut seen = Seen::default();
         for n in 0..WINDOW as i64 {
             assert!(seen.first_time(id(1), 2 * n + 10));
         }
-        assert!(seen.first_time(id(1), 9), "at the limit it passes");
+        assert!(seen.first_time(id(1), 9), "accepted at the limit");
         assert!(!seen.first_time(id(1), 8), "the window is full now");
     }
 
     #[test]
-    fn a_caller_that_comes_back_is_not_served_twice() {
+    fn requests_of_returning_caller_are_deduplicated() {
         let mut seen = Seen::default();
         assert!(seen.first_time(id(1), 7));
         seen.install(&View::new(1, id(2), [id(2)]));
@@ -121,26 +121,26 @@ mod tests {
     #[test]
     fn former_callers_are_forgotten_beyond_a_limit() {
         let mut seen = Seen::default();
-        for caller in 0..2 * FORMER as u64 {
+        for caller in 0..2 * MAX_FORMER as u64 {
             assert!(seen.first_time(id(caller + 10), 1));
         }
         seen.install(&View::new(1, id(2), [id(2)]));
-        assert_eq!((seen.callers.len(), seen.former.len()), (0, FORMER));
+        assert_eq!((seen.callers.len(), seen.former.len()), (0, MAX_FORMER));
     }
 
     #[test]
-    fn who_left_first_is_forgotten_first() {
+    fn earliest_departed_caller_is_evicted_first() {
         let mut seen = Seen::default();
         let alone = View::new(1, id(1), [id(1)]);
-        // The member that leaves last has the lowest identity; the one that left first is back and
-        // gone once more in between.
-        let rest: Vec<u64> = (100..100 + FORMER as u64 - 1).collect();
+        // The member that leaves last has the lowest UUID. The member that left first returns and
+        // leaves again in between.
+        let rest: Vec<u64> = (100..100 + MAX_FORMER as u64 - 1).collect();
         for caller in [900, 901].into_iter().chain(rest).chain([900, 2]) {
             assert!(seen.first_time(id(caller), i64::try_from(seen.left.len()).unwrap() + 1));
             seen.install(&alone);
         }
-        assert!(!seen.first_time(id(2), 1), "the last one is remembered");
-        assert!(!seen.first_time(id(900), 1), "it counts from when it left last");
+        assert!(!seen.first_time(id(2), 1), "the last to leave is retained");
+        assert!(!seen.first_time(id(900), 1), "the latest departure counts");
         assert!(seen.first_time(id(901), 1), "one beyond the limit is forgotten");
     }
 }

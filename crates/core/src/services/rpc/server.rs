@@ -1,8 +1,8 @@
-//! The half of whoever is called: requests that the application is working on.
+//! The target's side of RPC, which tracks the requests that the application is handling.
 //!
-//! Every request that can be read is told to the application once, whatever came twice, and answered
-//! once. Too many at a time are refused with an answer that says so, which is what bounds the memory
-//! they take.
+//! Each well-formed request is emitted to the application once and gets one response, even if it
+//! arrives twice. Requests beyond the concurrency limits get an `Overloaded` response, which bounds
+//! memory use.
 
 use super::client::correlator;
 use super::forms::Form;
@@ -22,7 +22,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
-/// Requests of all callers.
+/// The running requests of all callers.
 #[derive(Debug, Default)]
 pub(crate) struct Serving {
     last: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Serving {
     counters: Counters,
 }
 
-/// What became of requests.
+/// Statistics of received requests.
 #[derive(Debug, Default)]
 struct Counters {
     requests: u64,
@@ -42,7 +42,7 @@ struct Counters {
     answered_late: u64,
 }
 
-/// A request that the application has not answered.
+/// A request to which the application has not responded yet.
 #[derive(Debug)]
 struct Running {
     to: Caller,
@@ -50,33 +50,33 @@ struct Running {
     bytes: u64,
 }
 
-/// Who waits for an answer, and in what form.
+/// The destination and format of a response.
 #[derive(Clone, Copy, Debug)]
 struct Caller {
     member: Uuid,
-    /// The caller's number for the call; 0: nobody waits.
+    /// The caller's id of the RPC, or 0 if no response is expected.
     id: i64,
     form: Form,
     flags: Flags,
 }
 
-/// An answer to a call of this member itself, which needs no message.
+/// A response to one of this member's own RPCs, which needs no message.
 #[derive(Debug)]
-pub(crate) struct OwnAnswer {
+pub(crate) struct LocalResponse {
     pub(crate) id: i64,
     pub(crate) answer: CallAnswer,
 }
 
 impl Serving {
-    /// A request of `from` arrived. An answer that is due at once is sent, or returned if the caller
-    /// is this member.
+    /// Handles a request from `from`. An immediate response is sent, or returned if the caller is
+    /// this member.
     pub(crate) fn request(
         &mut self,
         from: Uuid,
         header: &CorrelatorHeader,
         m: &Message,
         cx: &mut Cx<'_>,
-    ) -> Option<OwnAnswer> {
+    ) -> Option<LocalResponse> {
         let local = cx.local();
         let excluded = header.excluded.iter().flatten().any(|a| a.uuid() == Some(local));
         if excluded {
@@ -88,7 +88,7 @@ impl Serving {
         }
         let (form, read) = forms::read_request(capabilities::is_rgroups(from), &m.body);
         let caller = Caller { member: from, id: header.request, form, flags: m.flags };
-        let Some((ask, left)) = read else {
+        let Some((ask, remaining)) = read else {
             self.counters.unreadable += 1;
             return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
         };
@@ -107,27 +107,27 @@ impl Serving {
         }
         self.counters.requests += 1;
         self.last += 1;
-        let until = left.map(|left| cx.now + left);
+        let until = remaining.map(|remaining| cx.now + remaining);
         self.running_bytes += bytes;
         self.running.insert(self.last, Running { to: caller, until, bytes });
-        self.tell(ask, caller, until, cx);
+        self.emit_request(ask, caller, until, cx);
         None
     }
 
-    fn tell(&self, ask: Invocation, caller: Caller, until: Option<Time>, cx: &mut Cx<'_>) {
+    fn emit_request(&self, ask: Invocation, caller: Caller, until: Option<Time>, cx: &mut Cx<'_>) {
         let (request, from, awaited) = (self.last, caller.member, caller.id != 0);
         let oob = caller.flags.contains(Flags::OOB);
         let notice = Notice::new(SERVICE, Requested { request, from, ask, until, awaited, oob });
         cx.notify_app(AppEvent::Notice(Notice { fallback: Some(no_such_method), ..notice }));
     }
 
-    /// The application has answered. Nobody waits any more for what is answered after the deadline.
+    /// Handles the application's response. It is discarded if the caller's deadline has passed.
     pub(crate) fn answer(
         &mut self,
         request: u64,
         answer: CallAnswer,
         cx: &mut Cx<'_>,
-    ) -> Option<OwnAnswer> {
+    ) -> Option<LocalResponse> {
         let running = self.running.remove(&request)?;
         self.running_bytes -= running.bytes;
         if running.until.is_some_and(|at| at < cx.now) {
@@ -153,17 +153,17 @@ impl Serving {
 }
 
 impl Caller {
-    fn fail(self, message: String, cx: &mut Cx<'_>) -> Option<OwnAnswer> {
+    fn fail(self, message: String, cx: &mut Cx<'_>) -> Option<LocalResponse> {
         self.answer(CallAnswer::Failed(Failure::Error { class: None, message }), cx)
     }
 
-    fn answer(self, answer: CallAnswer, cx: &mut Cx<'_>) -> Option<OwnAnswer> {
+    fn answer(self, answer: CallAnswer, cx: &mut Cx<'_>) -> Option<LocalResponse> {
         let Caller { member, id, form, flags } = self;
         if id == 0 {
             return None;
         }
         if member == cx.local() {
-            return Some(OwnAnswer { id, answer });
+            return Some(LocalResponse { id, answer });
         }
         if !cx.is_member(member) {
             return None;
@@ -173,13 +173,13 @@ impl Caller {
         {
             return self.fail(format!("the result is {why}"), cx);
         }
-        let (kind, body) = forms::write_answer(&answer, form);
+        let (kind, body) = forms::write_response(&answer, form);
         let mut flags = flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
         if forms::is_serialized(&answer, form, &body) {
             flags |= Flags::SERIALIZED;
         }
-        // An answer never waits for credit (decision 053): a caller's pending calls bound the
-        // answers to it, and a caller that waits for one may be withholding the credit.
+        // A response never waits for credit (decision 053). The caller's pending RPCs bound the
+        // responses to it, and a caller that waits for one may be withholding the credit.
         let m = message(member, kind, id, body).with_flags(flags).into_control();
         if let Some(limit) = size::exceeded(&m, cx) {
             return self.fail(format!("the result is over the limit of {limit} bytes"), cx);

@@ -1,4 +1,4 @@
-//! How calls end, and what is carried out, in virtual time.
+//! Tests of RPC completion and request execution, in virtual time.
 
 use super::client::correlator;
 use super::*;
@@ -20,7 +20,7 @@ fn cluster(n: u64) -> Cluster {
     Cluster::new(n, &MfcConfig::default(), &UfcConfig::default(), 60_000)
 }
 
-/// Members of these identities, of which those of JGroups never run here.
+/// Creates a cluster with these UUIDs. Members with JGroups UUIDs also run the rgroups stack.
 fn cluster_of(ids: Vec<Uuid>) -> Cluster {
     Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000)
 }
@@ -37,23 +37,23 @@ fn answered(reply: &'static [u8]) -> Status {
     Status::Answered(Reply::Bytes(Bytes::from_static(reply)))
 }
 
-struct Asked {
+struct CallSpec {
     to: Option<Vec<Uuid>>,
     ask: Invocation,
     wait: Wait,
     timeout: Duration,
 }
 
-impl Default for Asked {
+impl Default for CallSpec {
     fn default() -> Self {
         Self { to: None, ask: bytes(b"x"), wait: Wait::All, timeout: 10 * SECOND }
     }
 }
 
-/// Member `i` calls.
-fn call(c: &mut Cluster, i: usize, asked: Asked) -> OpId {
+/// Starts an RPC at member `i`.
+fn call(c: &mut Cluster, i: usize, spec: CallSpec) -> OpId {
     let op = c.next_op();
-    let Asked { to, ask, wait, timeout } = asked;
+    let CallSpec { to, ask, wait, timeout } = spec;
     let call = Call { to, ask, wait, flags: Flags::empty(), filter: None };
     c.command(i, call.command(op, Some(timeout)));
     c.step();
@@ -62,10 +62,10 @@ fn call(c: &mut Cluster, i: usize, asked: Asked) -> OpId {
 
 fn call_one(c: &mut Cluster, from: usize, to: usize) -> OpId {
     let to = Some(vec![c.id(to)]);
-    call(c, from, Asked { to, ..Asked::default() })
+    call(c, from, CallSpec { to, ..CallSpec::default() })
 }
 
-/// Member `i` answers the oldest request that it has not answered.
+/// Responds to the oldest pending request of member `i`.
 fn answer(c: &mut Cluster, i: usize, answer: CallAnswer) {
     let request = c.requested[i].remove(0).request;
     c.command(i, Respond { request, answer }.detached());
@@ -77,7 +77,7 @@ fn ended(c: &Cluster, i: usize, op: OpId) -> Option<Vec<Status>> {
     Some(outcome.rows.into_iter().map(|r| r.status).collect())
 }
 
-/// A message of member `from` for member `to`, as the network brings it.
+/// Injects a message from `from` at member `to`.
 fn arrive(c: &mut Cluster, from: Uuid, to: usize, header: Header, body: Body) {
     let mut m = wire::Message::unicast(c.id(to), body);
     m.src = Some(from.into());
@@ -86,75 +86,75 @@ fn arrive(c: &mut Cluster, from: Uuid, to: usize, header: Header, body: Body) {
     c.step();
 }
 
-/// A view in which `a` and the others come together again after they were apart.
+/// Returns a merge view of the partitions `a` and `b`.
 fn merge(id: u64, a: &[Uuid], b: &[Uuid]) -> View {
     let all: Vec<Uuid> = a.iter().chain(b).copied().collect();
     let mut view = View::new(id, a[0], all);
-    let part = |id, members: &[Uuid]| View::new(id, members[0], members.to_vec());
-    view.subgroups = vec![part(id - 1, a), part(id - 1, b)].into();
+    let partition = |id, members: &[Uuid]| View::new(id, members[0], members.to_vec());
+    view.subgroups = vec![partition(id - 1, a), partition(id - 1, b)].into();
     view
 }
 
 #[test]
-fn a_call_to_all_has_a_row_for_every_member_in_the_order_of_the_view() {
+fn rpc_to_all_lists_responses_in_view_order() {
     let mut c = cluster(3);
-    let op = call(&mut c, 1, Asked::default());
+    let op = call(&mut c, 1, CallSpec::default());
     answer(&mut c, 2, done(b"two"));
     answer(&mut c, 0, CallAnswer::NoSuchMethod);
-    assert_eq!(ended(&c, 1, op), None, "one is missing");
+    assert_eq!(ended(&c, 1, op), None, "one response is missing");
     let failure = Failure::Error { class: Some("E".into()), message: "why".into() };
     answer(&mut c, 1, CallAnswer::Failed(failure.clone()));
-    let rows = [Status::NoSuchMethod, Status::Failed(failure), answered(b"two")];
-    assert_eq!(ended(&c, 1, op), Some(rows.into()));
+    let statuses = [Status::NoSuchMethod, Status::Failed(failure), answered(b"two")];
+    assert_eq!(ended(&c, 1, op), Some(statuses.into()));
 }
 
 #[test]
-fn the_application_is_told_who_calls_what_and_until_when() {
+fn request_carries_caller_invocation_and_deadline() {
     let mut c = cluster(2);
     c.run(SECOND);
-    call(&mut c, 0, Asked { timeout: 3 * SECOND, ..Asked::default() });
+    call(&mut c, 0, CallSpec { timeout: 3 * SECOND, ..CallSpec::default() });
     let r = &c.requested[1][0];
     assert_eq!((r.from, &r.ask, r.awaited), (c.id(0), &bytes(b"x"), true));
     assert_eq!(r.until, Some(Time::ZERO + 4 * SECOND));
 }
 
 #[test]
-fn the_first_value_ends_a_call_that_wants_one_and_a_failure_does_not() {
+fn wait_first_ends_on_a_value_but_not_on_a_failure() {
     let mut c = cluster(3);
-    let op = call(&mut c, 0, Asked { wait: Wait::First, ..Asked::default() });
+    let op = call(&mut c, 0, CallSpec { wait: Wait::First, ..CallSpec::default() });
     answer(&mut c, 1, CallAnswer::NoSuchMethod);
     assert_eq!(ended(&c, 0, op), None);
     answer(&mut c, 2, done(b"v"));
-    let rows = [Status::NotAwaited, Status::NoSuchMethod, answered(b"v")];
-    assert_eq!(ended(&c, 0, op), Some(rows.into()));
+    let statuses = [Status::NotAwaited, Status::NoSuchMethod, answered(b"v")];
+    assert_eq!(ended(&c, 0, op), Some(statuses.into()));
 }
 
 #[test]
 fn a_majority_is_more_than_half_of_the_targets() {
     let mut c = cluster(4);
-    let op = call(&mut c, 0, Asked { wait: Wait::Majority, ..Asked::default() });
+    let op = call(&mut c, 0, CallSpec { wait: Wait::Majority, ..CallSpec::default() });
     answer(&mut c, 1, done(b"1"));
     answer(&mut c, 2, done(b"2"));
-    assert_eq!(ended(&c, 0, op), None, "half is no majority");
+    assert_eq!(ended(&c, 0, op), None, "half is not a majority");
     answer(&mut c, 3, done(b"3"));
-    let rows = [Status::NotAwaited, answered(b"1"), answered(b"2"), answered(b"3")];
-    assert_eq!(ended(&c, 0, op), Some(rows.into()));
+    let statuses = [Status::NotAwaited, answered(b"1"), answered(b"2"), answered(b"3")];
+    assert_eq!(ended(&c, 0, op), Some(statuses.into()));
 }
 
 #[test]
-fn a_call_that_waits_for_nobody_ends_when_it_is_on_its_way() {
+fn wait_none_ends_when_the_request_is_sent() {
     let mut c = cluster(2);
-    let op = call(&mut c, 0, Asked { wait: Wait::None, ..Asked::default() });
+    let op = call(&mut c, 0, CallSpec { wait: Wait::None, ..CallSpec::default() });
     assert_eq!(ended(&c, 0, op), Some([Status::NotAwaited, Status::NotAwaited].into()));
     assert!(!c.requested[1][0].awaited);
     answer(&mut c, 1, done(b"nobody wants it"));
-    assert_eq!(c.gauge(0, "RPC", "answers_foreign"), 0, "and it is not sent");
+    assert_eq!(c.gauge(0, "RPC", "answers_foreign"), 0, "no response is sent");
 }
 
 #[test]
-fn answers_do_not_put_the_deadline_off() {
+fn responses_do_not_extend_the_deadline() {
     let mut c = cluster(4);
-    let op = call(&mut c, 0, Asked { timeout: 2 * SECOND, ..Asked::default() });
+    let op = call(&mut c, 0, CallSpec { timeout: 2 * SECOND, ..CallSpec::default() });
     for i in [0, 1] {
         c.run(SECOND - Duration::from_millis(100));
         answer(&mut c, i, done(b"v"));
@@ -166,10 +166,10 @@ fn answers_do_not_put_the_deadline_off() {
 }
 
 #[test]
-fn an_answer_after_the_deadline_is_not_sent() {
+fn response_after_the_deadline_is_not_sent() {
     let mut c = cluster(2);
     let to = Some(vec![c.id(1)]);
-    call(&mut c, 0, Asked { to, timeout: SECOND, ..Asked::default() });
+    call(&mut c, 0, CallSpec { to, timeout: SECOND, ..CallSpec::default() });
     c.run(2 * SECOND);
     answer(&mut c, 1, done(b"late"));
     assert_eq!(c.gauge(1, "RPC", "requests_answered_late"), 1);
@@ -178,7 +178,7 @@ fn an_answer_after_the_deadline_is_not_sent() {
 }
 
 #[test]
-fn a_request_that_flow_control_holds_until_the_deadline_is_never_sent() {
+fn request_blocked_until_the_deadline_is_never_sent() {
     let max_credits = ByteSize(1000);
     let ufc = UfcConfig { max_credits, max_blocked_messages: 2, ..UfcConfig::default() };
     let mut c = Cluster::new(2, &MfcConfig::default(), &ufc, 60_000);
@@ -186,10 +186,10 @@ fn a_request_that_flow_control_holds_until_the_deadline_is_never_sent() {
     for fill in 0..2 {
         c.unicast(0, 1, 1000, fill);
     }
-    // One in the line of flow control, the other above it.
+    // One request is queued in flow control, the other above it.
     let to = || Some(vec![tagged(2)]);
-    let held = call(&mut c, 0, Asked { to: to(), timeout: SECOND, ..Asked::default() });
-    let waiting = call(&mut c, 0, Asked { to: to(), timeout: SECOND, ..Asked::default() });
+    let held = call(&mut c, 0, CallSpec { to: to(), timeout: SECOND, ..CallSpec::default() });
+    let waiting = call(&mut c, 0, CallSpec { to: to(), timeout: SECOND, ..CallSpec::default() });
     c.run(SECOND * 3 / 2);
     for op in [held, waiting] {
         assert_eq!(ended(&c, 0, op), Some([Status::TimedOut { sent: false }].into()));
@@ -202,11 +202,11 @@ fn a_request_that_flow_control_holds_until_the_deadline_is_never_sent() {
 }
 
 #[test]
-fn whoever_leaves_is_decided_by_the_view_and_joiners_are_not_waited_for() {
+fn rpc_awaits_neither_departed_nor_joining_members() {
     let mut c = cluster(4);
     c.install(&[0, 1, 2]);
     c.step();
-    let op = call(&mut c, 0, Asked::default());
+    let op = call(&mut c, 0, CallSpec::default());
     answer(&mut c, 0, done(b"0"));
     answer(&mut c, 1, done(b"1"));
     c.install(&[0, 1, 3]);
@@ -215,7 +215,7 @@ fn whoever_leaves_is_decided_by_the_view_and_joiners_are_not_waited_for() {
 }
 
 #[test]
-fn a_target_that_leaves_while_its_request_waits_has_left() {
+fn target_of_queued_request_is_reported_as_left() {
     let max_credits = ByteSize(1000);
     let ufc = UfcConfig { max_credits, max_blocked_messages: 2, ..UfcConfig::default() };
     let mut c = Cluster::new(3, &MfcConfig::default(), &ufc, 60_000);
@@ -223,7 +223,7 @@ fn a_target_that_leaves_while_its_request_waits_has_left() {
     for fill in 0..2 {
         c.unicast(0, 1, 1000, fill);
     }
-    // One in the line of flow control, the other above it.
+    // One request is queued in flow control, the other above it.
     let ops = [call_one(&mut c, 0, 1), call_one(&mut c, 0, 1)];
     c.install(&[0, 2]);
     c.step();
@@ -234,9 +234,9 @@ fn a_target_that_leaves_while_its_request_waits_has_left() {
 }
 
 #[test]
-fn an_answer_stays_when_its_sender_leaves() {
+fn response_is_kept_when_its_sender_leaves() {
     let mut c = cluster(3);
-    let op = call(&mut c, 0, Asked::default());
+    let op = call(&mut c, 0, CallSpec::default());
     answer(&mut c, 1, done(b"1"));
     c.install(&[0, 2]);
     c.step();
@@ -246,7 +246,7 @@ fn an_answer_stays_when_its_sender_leaves() {
 }
 
 #[test]
-fn a_target_that_a_merge_brings_back_has_left() {
+fn merged_target_is_reported_as_left() {
     let mut c = cluster(2);
     let op = call_one(&mut c, 0, 1);
     let view = merge(9, &[c.id(0)], &[c.id(1)]);
@@ -256,18 +256,18 @@ fn a_target_that_a_merge_brings_back_has_left() {
 }
 
 #[test]
-fn a_call_with_nobody_to_wait_for_is_over_at_once() {
+fn rpc_without_reachable_target_ends_immediately() {
     let mut c = cluster(2);
-    let stranger = Status::Unreachable(Unreachable::NotMember);
-    let op = call(&mut c, 0, Asked { to: Some(vec![tagged(77)]), ..Asked::default() });
-    assert_eq!(ended(&c, 0, op), Some([stranger.clone()].into()));
-    let op = call(&mut c, 0, Asked { to: Some(vec![]), ..Asked::default() });
+    let non_member = Status::Unreachable(Unreachable::NotMember);
+    let op = call(&mut c, 0, CallSpec { to: Some(vec![tagged(77)]), ..CallSpec::default() });
+    assert_eq!(ended(&c, 0, op), Some([non_member.clone()].into()));
+    let op = call(&mut c, 0, CallSpec { to: Some(vec![]), ..CallSpec::default() });
     assert_eq!(ended(&c, 0, op), Some(vec![]));
     let both = Some(vec![tagged(77), tagged(2), tagged(77)]);
-    let op = call(&mut c, 0, Asked { to: both, ..Asked::default() });
+    let op = call(&mut c, 0, CallSpec { to: both, ..CallSpec::default() });
     assert_eq!(ended(&c, 0, op), None);
     answer(&mut c, 1, done(b"v"));
-    assert_eq!(ended(&c, 0, op), Some([stranger, answered(b"v")].into()));
+    assert_eq!(ended(&c, 0, op), Some([non_member, answered(b"v")].into()));
 }
 
 #[test]
@@ -280,11 +280,11 @@ fn a_member_can_call_itself() {
 }
 
 #[test]
-fn a_subset_is_called_and_nobody_else() {
+fn rpc_to_subset_reaches_only_its_targets() {
     for (n, to) in [(5, vec![1, 2]), (4, vec![1, 2, 3])] {
         let mut c = cluster(n);
         let targets = to.iter().map(|i| c.id(*i)).collect();
-        let op = call(&mut c, 0, Asked { to: Some(targets), ..Asked::default() });
+        let op = call(&mut c, 0, CallSpec { to: Some(targets), ..CallSpec::default() });
         for i in 0..n as usize {
             assert_eq!(c.requested[i].len(), usize::from(to.contains(&i)), "{i} of {n}");
         }
@@ -294,9 +294,9 @@ fn a_subset_is_called_and_nobody_else() {
 }
 
 #[test]
-fn a_member_that_answers_twice_counts_once() {
+fn duplicate_response_counts_once() {
     let mut c = cluster(3);
-    let op = call(&mut c, 0, Asked { wait: Wait::Majority, ..Asked::default() });
+    let op = call(&mut c, 0, CallSpec { wait: Wait::Majority, ..CallSpec::default() });
     let from = c.id(1);
     for _ in 0..2 {
         let header = correlator(CorrelatorKind::Response, 1, None);
@@ -307,7 +307,7 @@ fn a_member_that_answers_twice_counts_once() {
 }
 
 #[test]
-fn answers_that_are_late_foreign_or_unreadable_are_dropped_and_counted() {
+fn late_foreign_and_malformed_responses_are_counted() {
     let mut c = cluster(3);
     let op = call_one(&mut c, 0, 1);
     let response = |id| correlator(CorrelatorKind::Response, id, None);
@@ -327,7 +327,7 @@ fn answers_that_are_late_foreign_or_unreadable_are_dropped_and_counted() {
 }
 
 #[test]
-fn a_request_that_comes_twice_is_carried_out_once() {
+fn duplicate_rpc_request_is_executed_once() {
     let mut c = cluster(2);
     let from = c.id(0);
     for _ in 0..3 {
@@ -339,19 +339,19 @@ fn a_request_that_comes_twice_is_carried_out_once() {
 }
 
 #[test]
-fn a_request_that_cannot_be_read_is_answered() {
+fn malformed_request_gets_a_response() {
     let mut c = cluster(2);
     let op = call_one(&mut c, 0, 1);
     let from = c.id(0);
     let header = correlator(CorrelatorKind::Request, 5, None);
     arrive(&mut c, from, 1, header, Body::bytes(&b"\x09"[..]));
     assert_eq!(c.gauge(1, "RPC", "requests_unreadable"), 1);
-    assert_eq!(c.gauge(0, "RPC", "answers_foreign"), 1, "for a call that was not made here");
+    assert_eq!(c.gauge(0, "RPC", "answers_foreign"), 1, "the response matches no RPC");
     assert_eq!(ended(&c, 0, op), None);
 }
 
 #[test]
-fn whoever_is_excluded_ignores_the_request() {
+fn excluded_member_ignores_the_request() {
     let mut c = cluster(2);
     let from = c.id(0);
     let header = correlator(CorrelatorKind::Request, 5, Some(vec![c.id(1).into()]));
@@ -360,7 +360,7 @@ fn whoever_is_excluded_ignores_the_request() {
 }
 
 #[test]
-fn a_call_that_is_given_up_ends_and_its_answer_is_late() {
+fn response_to_cancelled_rpc_counts_as_late() {
     let mut c = cluster(2);
     let op = call_one(&mut c, 0, 1);
     c.cancel(0, op);
@@ -372,7 +372,7 @@ fn a_call_that_is_given_up_ends_and_its_answer_is_late() {
 }
 
 #[test]
-fn closing_ends_all_calls() {
+fn close_fails_all_pending_rpcs() {
     let mut c = cluster(2);
     let op = call_one(&mut c, 0, 1);
     c.command(0, Command::Disconnect);
@@ -384,41 +384,41 @@ fn closing_ends_all_calls() {
 }
 
 #[test]
-fn one_request_too_many_is_answered_with_overloaded() {
+fn request_beyond_the_limit_fails_as_overloaded() {
     let mut c = cluster(2);
     let to = || Some(vec![tagged(2)]);
     for _ in 0..MAX_RUNNING {
-        call(&mut c, 0, Asked { to: to(), wait: Wait::None, ..Asked::default() });
+        call(&mut c, 0, CallSpec { to: to(), wait: Wait::None, ..CallSpec::default() });
     }
-    assert_eq!(c.requested[1].len(), MAX_RUNNING, "at the limit it passes");
+    assert_eq!(c.requested[1].len(), MAX_RUNNING, "accepted at the limit");
     let op = call_one(&mut c, 0, 1);
     assert_eq!(ended(&c, 0, op), Some([Status::Failed(Failure::Overloaded)].into()));
     answer(&mut c, 1, done(b"v"));
     let op = call_one(&mut c, 0, 1);
-    assert_eq!(ended(&c, 0, op), None, "there is room again");
+    assert_eq!(ended(&c, 0, op), None, "capacity is available again");
 }
 
 #[test]
-fn one_call_too_many_is_refused() {
+fn rpc_beyond_the_limit_is_refused() {
     let mut c = cluster(2);
     c.lose = Box::new(|_, _, _| true);
     let ops: Vec<OpId> = (0..=MAX_CALLS).map(|_| call_one(&mut c, 0, 1)).collect();
-    assert_eq!(c.result(0, ops[MAX_CALLS - 1]), None, "at the limit it passes");
+    assert_eq!(c.result(0, ops[MAX_CALLS - 1]), None, "accepted at the limit");
     let limit = MAX_CALLS as u64;
     assert_eq!(c.refusal(0, ops[MAX_CALLS]), Some(&SendRefusal::TooManyCalls { limit }));
     c.cancel(0, ops[0]);
     let again = call_one(&mut c, 0, 1);
-    assert_eq!(c.result(0, again), None, "there is room again");
+    assert_eq!(c.result(0, again), None, "capacity is available again");
 }
 
 #[test]
-fn calls_within_handlers_end_however_deep_they_are() {
+fn deeply_nested_rpcs_complete() {
     const DEPTH: usize = 50;
     let mut c = cluster(2);
     let ops: Vec<OpId> = (0..DEPTH).map(|d| call_one(&mut c, d % 2, (d + 1) % 2)).collect();
     for (d, op) in ops.iter().enumerate().rev() {
         let callee = (d + 1) % 2;
-        let request = c.requested[callee].pop().expect("it was told").request;
+        let request = c.requested[callee].pop().expect("the request was emitted").request;
         c.command(callee, Respond { request, answer: done(b"v") }.detached());
         c.step();
         assert_eq!(ended(&c, d % 2, *op), Some([answered(b"v")].into()));
@@ -426,7 +426,7 @@ fn calls_within_handlers_end_however_deep_they_are() {
 }
 
 #[test]
-fn a_pending_call_counts_as_a_call_of_the_application() {
+fn pending_rpc_counts_as_a_pending_operation() {
     let mut c = cluster(2);
     let _op = call_one(&mut c, 0, 1);
     assert!(c.members[0].stack.group().calls_pending);
@@ -440,22 +440,22 @@ fn values() -> MethodCall {
 }
 
 #[test]
-fn members_of_jgroups_are_called_with_values_only() {
+fn jgroups_members_are_called_with_values_only() {
     let mut c = cluster_of(vec![tagged(1), tagged(2), id(3)]);
-    let op = call(&mut c, 0, Asked::default());
+    let op = call(&mut c, 0, CallSpec::default());
     assert!(c.requested[2].is_empty());
     answer(&mut c, 0, done(b"0"));
     answer(&mut c, 1, done(b"1"));
     let only_values = Status::Unreachable(Unreachable::OnlyValues);
     assert_eq!(ended(&c, 0, op), Some([answered(b"0"), answered(b"1"), only_values].into()));
-    call(&mut c, 0, Asked { ask: Invocation::Values(values()), ..Asked::default() });
+    call(&mut c, 0, CallSpec { ask: Invocation::Values(values()), ..CallSpec::default() });
     for i in 0..3 {
         assert_eq!(c.requested[i][0].ask, Invocation::Values(values()), "{i}");
     }
 }
 
 #[test]
-fn what_members_of_jgroups_do_not_understand_is_not_multicast_among_them() {
+fn native_request_is_not_multicast_in_a_mixed_view() {
     for (third, multicast) in [(id(3), false), (tagged(3), true)] {
         let mut c = cluster_of(vec![tagged(1), tagged(2), third]);
         let op = c.next_op();
@@ -469,14 +469,14 @@ fn what_members_of_jgroups_do_not_understand_is_not_multicast_among_them() {
 }
 
 #[test]
-fn only_a_call_to_everybody_or_everybody_else_is_a_multicast() {
-    let stranger = tagged(9);
+fn only_rpc_to_all_or_all_others_is_multicast() {
+    let non_member = tagged(9);
     for (to, multicasts) in [
         (None, true),
         (Some(vec![tagged(1), tagged(2), tagged(3)]), true),
         (Some(vec![tagged(2), tagged(3)]), true),
         (Some(vec![tagged(1), tagged(3)]), false),
-        (Some(vec![tagged(2), tagged(3), stranger]), false),
+        (Some(vec![tagged(2), tagged(3), non_member]), false),
     ] {
         let mut c = cluster(3);
         let op = c.next_op();
@@ -490,7 +490,7 @@ fn only_a_call_to_everybody_or_everybody_else_is_a_multicast() {
 }
 
 #[test]
-fn what_a_member_of_jgroups_answers_is_a_value_or_an_exception() {
+fn jgroups_response_is_a_value_or_an_exception() {
     use wire::throwable::{
         JavaException, {self},
     };
@@ -510,9 +510,12 @@ fn what_a_member_of_jgroups_answers_is_a_value_or_an_exception() {
         (thrown, wrapped(JavaException::NoSuchMethod, "add"), Status::NoSuchMethod),
     ];
     for (n, (kind, body, status)) in cases.into_iter().enumerate() {
-        let asked =
-            Asked { to: Some(vec![id(3)]), ask: Invocation::Values(values()), ..Asked::default() };
-        let op = call(&mut c, 0, asked);
+        let spec = CallSpec {
+            to: Some(vec![id(3)]),
+            ask: Invocation::Values(values()),
+            ..CallSpec::default()
+        };
+        let op = call(&mut c, 0, spec);
         arrive(&mut c, id(3), 0, correlator(kind, n as i64 + 1, None), body);
         assert_eq!(ended(&c, 0, op), Some([status].into()));
     }
@@ -525,7 +528,7 @@ impl From<Value> for Status {
 }
 
 #[test]
-fn a_member_of_jgroups_is_answered_in_the_form_of_its_request() {
+fn response_to_jgroups_uses_the_request_format() {
     let mut c = cluster_of(vec![tagged(1), id(3)]);
     let answers = [
         (CallAnswer::Done(Reply::Value(Value::Int(7))), CorrelatorKind::Response),
@@ -540,7 +543,7 @@ fn a_member_of_jgroups_is_answered_in_the_form_of_its_request() {
         let null = answer == CallAnswer::Done(Reply::Value(Value::Null));
         c.command(0, Respond { request: request.request, answer }.detached());
         let sent = c.members[0].sent();
-        let m = sent.last().expect("an answer");
+        let m = sent.last().expect("a response");
         let expected = correlator(kind, n as i64 + 1, None);
         assert_eq!(m.headers.get(ProtId::REQUEST_CORRELATOR), Some(&expected));
         assert_eq!(m.body.type_id(), 3, "an ObjectMessage");
@@ -549,14 +552,13 @@ fn a_member_of_jgroups_is_answered_in_the_form_of_its_request() {
     }
 }
 
-/// Whatever happens in whatever order, every target has one status: that of what happened to it
-/// first.
+/// For any order of events, each target's status is determined by the first event that affects it.
 #[test]
-fn the_first_thing_that_happens_to_a_target_decides_it() {
+fn first_event_determines_the_status_of_a_target() {
     let mut rng = Rng::new(7);
     for round in 0..200 {
         let mut c = cluster(4);
-        let op = call(&mut c, 0, Asked { timeout: 5 * SECOND, ..Asked::default() });
+        let op = call(&mut c, 0, CallSpec { timeout: 5 * SECOND, ..CallSpec::default() });
         let mut expected: [Option<Status>; 4] = [const { None }; 4];
         let mut members = vec![0, 1, 2, 3];
         for _ in 0..rng.below(12) {
@@ -586,8 +588,8 @@ fn the_first_thing_that_happens_to_a_target_decides_it() {
             assert_eq!(ended(&c, 0, op).is_none(), open, "round {round}");
         }
         c.run(6 * SECOND);
-        let rows: Vec<Status> =
+        let statuses: Vec<Status> =
             expected.into_iter().map(|s| s.unwrap_or(Status::TimedOut { sent: true })).collect();
-        assert_eq!(ended(&c, 0, op), Some(rows), "round {round}");
+        assert_eq!(ended(&c, 0, op), Some(statuses), "round {round}");
     }
 }

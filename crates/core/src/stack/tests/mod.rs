@@ -1,7 +1,7 @@
-//! Tests of the run loop: who is entered when, and in which order things happen.
+//! Tests of the run loop: which layers are called, and in which order.
 //!
-//! Stacks are made of layers that note every call in a common log and then do what a test tells
-//! them. Messages are numbered by their body.
+//! The stacks consist of scripted layers that record every call in a shared log. The body of a
+//! message is a number that identifies it.
 
 mod order;
 mod passing;
@@ -22,7 +22,7 @@ use std::sync::Mutex;
 
 type Log = Arc<Mutex<Vec<String>>>;
 
-/// What a layer is entered for.
+/// A call of a [`Protocol`] method.
 enum Call<'a> {
     Start,
     Stop,
@@ -37,7 +37,7 @@ enum Call<'a> {
 }
 
 impl Call<'_> {
-    fn note(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Call::Start => "start".into(),
             Call::Stop => "stop".into(),
@@ -51,7 +51,7 @@ impl Call<'_> {
             Call::Timer(key) => format!("timer {}", key.0),
             Call::Net => "net".into(),
             Call::Consumed => "consumed".into(),
-            Call::Sent(key, how) => format!("sent {key} {}", how.is_ok()),
+            Call::Sent(key, result) => format!("sent {key} {}", result.is_ok()),
             Call::EndTurn => "end".into(),
         }
     }
@@ -61,7 +61,7 @@ fn event_name(ev: &Event) -> &'static str {
     match ev {
         Event::Membership(MembershipEvent::Connect) => "connect",
         Event::Membership(MembershipEvent::View(_)) => "view",
-        Event::Flow(FlowEvent::Writable) => "room again",
+        Event::Flow(FlowEvent::Writable) => "writable",
         Event::Membership(MembershipEvent::AnnounceView) => "announce",
         _ => "other",
     }
@@ -69,7 +69,7 @@ fn event_name(ev: &Event) -> &'static str {
 
 type Script = Box<dyn FnMut(Call<'_>, &mut Cx<'_>) -> Flow + Send>;
 
-/// A layer that notes its calls and does what its script says.
+/// A layer that logs its calls and runs a script for each.
 struct Scripted {
     spec: Spec,
     log: Log,
@@ -84,7 +84,7 @@ impl core::fmt::Debug for Scripted {
 
 impl Scripted {
     fn call(&mut self, call: Call<'_>, cx: &mut Cx<'_>) -> Flow {
-        self.log.lock().unwrap().push(format!("{} {}", self.spec.name, call.note()));
+        self.log.lock().unwrap().push(format!("{} {}", self.spec.name, call.describe()));
         let flow = (self.script)(call, cx);
         self.log.lock().unwrap().push(format!("{} done", self.spec.name));
         flow
@@ -113,11 +113,11 @@ impl Protocol for Scripted {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         let _ = self.call(Call::Timer(key), cx);
     }
-    fn on_consumed(&mut self, _what: &Consumed, cx: &mut Cx<'_>) {
+    fn on_consumed(&mut self, _consumed: &Consumed, cx: &mut Cx<'_>) {
         let _ = self.call(Call::Consumed, cx);
     }
-    fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        let _ = self.call(Call::Sent(key, how), cx);
+    fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+        let _ = self.call(Call::Sent(key, result), cx);
     }
     fn on_net(&mut self, _ev: NetEvent, cx: &mut Cx<'_>) {
         let _ = self.call(Call::Net, cx);
@@ -142,7 +142,7 @@ const EVERYTHING: Interests = Interests {
     events: true,
     consumed: true,
     end_turn: true,
-    patient_timers: false,
+    deferrable_timers: false,
 };
 
 const NOTHING: Interests = Interests {
@@ -153,7 +153,7 @@ const NOTHING: Interests = Interests {
     events: false,
     consumed: false,
     end_turn: false,
-    patient_timers: false,
+    deferrable_timers: false,
 };
 
 /// A stack under construction, bottom first.
@@ -164,7 +164,7 @@ struct Builder {
 }
 
 impl Builder {
-    /// A stack with a bottom layer named "0" that takes every message going down.
+    /// Starts with a bottom layer named "0" that takes every message going down.
     fn new() -> Self {
         Self::default().layer("0", EVERYTHING, |call, cx| match call {
             Call::Down(m) => {
@@ -198,7 +198,7 @@ impl Builder {
         self
     }
 
-    /// A layer that lets everything pass.
+    /// Adds a layer that passes everything on.
     fn passive(self, name: &'static str) -> Self {
         self.layer(name, EVERYTHING, |_, _| Flow::Pass)
     }
@@ -214,7 +214,7 @@ impl Builder {
         Run { stack: Stack::new(self.layers, env), log: self.log }
     }
 
-    /// A started stack, its log empty.
+    /// Builds and starts the stack, and clears its log.
     fn start(self) -> Run {
         let mut run = self.build();
         run.connect();
@@ -261,12 +261,12 @@ impl Run {
         self.stack.receive(Time::ZERO, NetEvent::Frame { frame, from: None });
     }
 
-    /// The log since the last look, with the ends of calls.
+    /// Takes the log, including the returns from calls.
     fn calls_and_returns(&self) -> Vec<String> {
         core::mem::take(&mut *self.log.lock().unwrap())
     }
 
-    /// The calls since the last look.
+    /// Takes the log, without the returns from calls.
     fn calls(&self) -> Vec<String> {
         self.calls_and_returns().into_iter().filter(|c| !c.ends_with("done")).collect()
     }

@@ -1,10 +1,10 @@
-//! In which order things happen.
+//! The order in which the run loop processes work.
 
 use super::*;
 use crate::{FlowEvent, MembershipEvent};
 
 #[test]
-fn what_a_layer_emits_goes_before_what_it_lets_pass() {
+fn emissions_precede_the_passed_message() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::Down(m) = call {
@@ -41,7 +41,7 @@ fn emissions_are_processed_depth_first() {
 }
 
 #[test]
-fn a_message_is_not_overtaken_while_a_layer_below_emits_something() {
+fn emission_below_does_not_reorder_messages() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::Down(_) = call {
@@ -67,7 +67,7 @@ fn a_message_is_not_overtaken_while_a_layer_below_emits_something() {
 }
 
 #[test]
-fn batches_and_events_going_up_keep_the_order_in_which_they_were_emitted() {
+fn upward_batches_and_events_keep_emission_order() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::Timer(_) = call {
@@ -89,10 +89,10 @@ fn batches_and_events_going_up_keep_the_order_in_which_they_were_emitted() {
         .start();
     run.advance(1, false);
     let top: Vec<String> = run.calls().into_iter().filter(|c| c.starts_with('3')).collect();
-    assert_eq!(top, ["3 Up announce", "3 up 1", "3 Up room again", "3 Up announce", "3 up 2"]);
+    assert_eq!(top, ["3 Up announce", "3 up 1", "3 Up writable", "3 Up announce", "3 up 2"]);
 }
 
-/// A lowest layer that sends every message back.
+/// The script of a bottom layer that loops every message back.
 fn loops_back(call: Call<'_>, cx: &mut Cx<'_>) -> Flow {
     if let Call::Down(m) = call {
         cx.loopback(m.clone());
@@ -103,7 +103,7 @@ fn loops_back(call: Call<'_>, cx: &mut Cx<'_>) -> Flow {
 }
 
 #[test]
-fn copies_of_own_messages_come_after_everything_else() {
+fn loopback_follows_all_other_work() {
     let mut run = Builder::default()
         .layer("0", EVERYTHING, loops_back)
         .layer("1", EVERYTHING, |call, cx| {
@@ -123,7 +123,7 @@ fn copies_of_own_messages_come_after_everything_else() {
 }
 
 #[test]
-fn copies_of_what_is_sent_in_a_row_come_back_when_all_have_left_and_those_of_a_class_together() {
+fn loopback_of_submit_sends_is_batched_by_class() {
     let mut run = Builder::default().layer("0", EVERYTHING, loops_back).passive("1").start();
     let mut urgent = numbered(3);
     urgent.flags |= crate::wire::Flags::OOB;
@@ -134,7 +134,7 @@ fn copies_of_what_is_sent_in_a_row_come_back_when_all_have_left_and_those_of_a_c
 }
 
 #[test]
-fn a_layer_is_not_entered_while_it_is_running() {
+fn running_layer_is_not_reentered() {
     let mut run = Builder::default()
         .layer("0", EVERYTHING, |call, cx| {
             if let Call::Event(Dir::Down, Event::Flow(FlowEvent::Writable)) = call {
@@ -152,7 +152,6 @@ fn a_layer_is_not_entered_while_it_is_running() {
         })
         .start();
     run.advance(1, false);
-    let expected =
-        ["1 timer 1", "1 done", "0 Down room again", "0 done", "1 Up announce", "1 done"];
+    let expected = ["1 timer 1", "1 done", "0 Down writable", "0 done", "1 Up announce", "1 done"];
     assert_eq!(run.calls_and_returns(), expected);
 }

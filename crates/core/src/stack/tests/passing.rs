@@ -1,10 +1,10 @@
-//! Who is entered, and what passing and stopping mean.
+//! Which layers are called, and the effects of passing and stopping.
 
 use super::*;
 use crate::{FlowEvent, MembershipEvent};
 
 #[test]
-fn a_stopped_event_goes_no_further_but_what_was_emitted_does() {
+fn stopping_an_event_keeps_its_emissions() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| match call {
             Call::Event(Dir::Up, Event::Flow(FlowEvent::Writable)) => {
@@ -16,7 +16,7 @@ fn a_stopped_event_goes_no_further_but_what_was_emitted_does() {
         .passive("2")
         .start();
     run.event(0, Dir::Up, Event::Flow(FlowEvent::Writable));
-    assert_eq!(run.calls(), ["0 Up room again", "1 Up room again", "2 Up announce"]);
+    assert_eq!(run.calls(), ["0 Up writable", "1 Up writable", "2 Up announce"]);
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_stopped_message_goes_no_further() {
 
 #[test]
 #[should_panic(expected = "1 stopped a message without taking it")]
-fn stopping_a_message_without_taking_it_is_our_bug() {
+fn stopping_a_message_without_taking_it_panics() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, _| match call {
             Call::Down(m) => {
@@ -71,16 +71,16 @@ fn an_emptied_batch_goes_no_further() {
 }
 
 #[test]
-fn what_passes_the_top_is_told_to_the_application_in_order() {
+fn top_output_reaches_the_application_in_order() {
     let mut run = Builder::new().passive("1").start();
     run.stack.inner.loopback.push_back((0, Loopback::Batch(batch(1))));
     run.event(0, Dir::Up, Event::Membership(MembershipEvent::View(view(1, &[1]))));
-    let told: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
-    assert!(matches!(&told[..], [AppEvent::View(_), AppEvent::Deliver(_)]), "{told:?}");
+    let events: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
+    assert!(matches!(&events[..], [AppEvent::View(_), AppEvent::Deliver(_)]), "{events:?}");
 }
 
 #[test]
-fn layers_are_passed_by_for_what_they_do_not_want() {
+fn layers_without_interest_are_bypassed() {
     let unicasts = Interests { down: Traffic::Unicast, up: Traffic::Unicast, ..NOTHING };
     let mut run = Builder::new()
         .layer("1", NOTHING, |_, _| Flow::Pass)
@@ -90,8 +90,7 @@ fn layers_are_passed_by_for_what_they_do_not_want() {
         .start();
     run.send(1);
     run.event(0, Dir::Up, Event::Flow(FlowEvent::Writable));
-    let expected =
-        ["3 down 1", "0 down 1", "0 Up room again", "3 Up room again", "4 Up room again"];
+    let expected = ["3 down 1", "0 down 1", "0 Up writable", "3 Up writable", "4 Up writable"];
     assert_eq!(run.calls(), expected);
 }
 
@@ -108,7 +107,7 @@ fn a_layer_is_entered_for_messages_with_its_header() {
 }
 
 #[test]
-fn consumption_is_told_to_the_layers_below_who_settles_it() {
+fn consumption_reaches_layers_below_the_consumer() {
     let mut run = Builder::new()
         .passive("1")
         .layer("2", EVERYTHING, |call, cx| {

@@ -1,4 +1,4 @@
-//! Tokens, timers, the group, starting and stopping.
+//! Tokens, timers, group state, and starting and stopping a stack.
 
 use super::*;
 use crate::MembershipEvent;
@@ -26,25 +26,25 @@ fn a_resolved_token_reaches_its_owner() {
 }
 
 #[test]
-fn a_call_of_the_application_is_answered_once() {
+fn application_operation_completes_once() {
     let mut run = Builder::new().passive("1").start();
     run.send_as(1, Some(3));
-    let told: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
-    let [AppEvent::Resolved { op: OpId(3), result: OpResult::Sent }] = &told[..] else {
-        panic!("one answer, not {told:?}");
+    let events: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
+    let [AppEvent::Resolved { op: OpId(3), result: OpResult::Sent }] = &events[..] else {
+        panic!("expected one result, got {events:?}");
     };
 }
 
 #[test]
-fn patient_timers_hold_back_while_input_is_left() {
+fn deferrable_timers_wait_while_input_is_left() {
     let armed = |call: Call<'_>, cx: &mut Cx<'_>| {
         if let Call::Start = call {
             cx.arm(TimerKey(1), at(1));
         }
         Flow::Pass
     };
-    let patient = Interests { patient_timers: true, ..NOTHING };
-    let mut run = Builder::new().layer("1", patient, armed).layer("2", NOTHING, armed).start();
+    let deferrable = Interests { deferrable_timers: true, ..NOTHING };
+    let mut run = Builder::new().layer("1", deferrable, armed).layer("2", NOTHING, armed).start();
     run.advance(1, true);
     assert_eq!(run.calls(), ["2 timer 1"]);
     run.advance(1, false);
@@ -76,7 +76,7 @@ fn a_timer_disarmed_by_an_earlier_one_does_not_fire() {
 }
 
 #[test]
-fn a_timer_rearmed_for_now_does_not_occupy_the_turn() {
+fn timer_rearmed_for_now_fires_once_per_turn() {
     let mut run = Builder::new()
         .layer("1", NOTHING, |call, cx| {
             if let Call::Start | Call::Timer(_) = call {
@@ -90,7 +90,7 @@ fn a_timer_rearmed_for_now_does_not_occupy_the_turn() {
 }
 
 #[test]
-fn a_turn_ends_from_the_top_down_so_that_the_transport_closes_its_frames_last() {
+fn end_turn_runs_from_the_top_down() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::EndTurn = call {
@@ -105,15 +105,15 @@ fn a_turn_ends_from_the_top_down_so_that_the_transport_closes_its_frames_last() 
 }
 
 #[test]
-fn a_change_of_the_group_is_seen_by_the_next_layer_but_not_in_the_same_call() {
+fn group_change_is_visible_only_to_the_next_layer() {
     let seen = Log::default();
-    let note = {
+    let record = {
         let seen = Arc::clone(&seen);
-        move |who: &str, cx: &Cx<'_>| {
-            seen.lock().unwrap().push(format!("{who} {}", cx.group().members().len()));
+        move |label: &str, cx: &Cx<'_>| {
+            seen.lock().unwrap().push(format!("{label} {}", cx.group().members().len()));
         }
     };
-    let below = note.clone();
+    let below = record.clone();
     let mut run = Builder::new()
         .layer("1", EVERYTHING, move |call, cx| {
             if let Call::Event(Dir::Down, Event::Membership(MembershipEvent::View(_))) = call {
@@ -127,7 +127,7 @@ fn a_change_of_the_group_is_seen_by_the_next_layer_but_not_in_the_same_call() {
                 Call::Timer(_) => {
                     let v = view(1, &[1, 2]);
                     cx.change(GroupChange::View(Some(Arc::clone(&v))));
-                    note("writer", cx);
+                    record("writer", cx);
                     cx.raise(Dir::Down, MembershipEvent::View(v));
                 }
                 _ => {}

@@ -1,5 +1,5 @@
-<!-- The transport of tcp.xml. The address to bind to is jgroups.bind_addr or RGROUPS_BIND_ADDR.
-     Nagle's algorithm stays off: packets are filled before they leave. -->
+<!-- The transport of tcp.xml. Set the bind address with jgroups.bind_addr or RGROUPS_BIND_ADDR.
+     Nagle's algorithm is disabled because messages are already bundled into packets. -->
 <config xmlns="urn:org:jgroups">
     <TCP bind_port="${jgroups.bind_port:7800}"
          sock_conn_timeout="300ms"

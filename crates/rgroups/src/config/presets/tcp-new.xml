@@ -1,5 +1,5 @@
-<!-- As tcp.xml, with windows in the place of STABLE and flow control. Works with members that use
-     JGroups' tcp-new.xml. The lowest protocol comes first. -->
+<!-- Like tcp.xml, with send windows instead of STABLE and credit-based flow control.
+     Interoperates with JGroups' tcp-new.xml. Protocols are listed from the bottom up. -->
 <config xmlns="urn:org:jgroups">
     <include file="${transport-config:tcp-default.xml}"/>
     <TCPPING initial_hosts="${jgroups.tcpping.initial_hosts:localhost[7800]}"

@@ -1,5 +1,5 @@
-<!-- For networks without multicast: members are found by asking hosts. Works with members that use
-     JGroups' tcp.xml. The lowest protocol comes first. -->
+<!-- For networks without IP multicast: discovery contacts a static list of hosts.
+     Interoperates with JGroups' tcp.xml. Protocols are listed from the bottom up. -->
 <config xmlns="urn:org:jgroups">
     <include file="${transport-config:tcp-default.xml}"/>
     <TCPPING initial_hosts="${jgroups.tcpping.initial_hosts:localhost[7800]}"

@@ -1,5 +1,5 @@
-<!-- As udp.xml, with windows in the place of STABLE and flow control. Works with members that use
-     JGroups' udp-new.xml. The lowest protocol comes first. -->
+<!-- Like udp.xml, with send windows instead of STABLE and credit-based flow control.
+     Interoperates with JGroups' udp-new.xml. Protocols are listed from the bottom up. -->
 <config xmlns="urn:org:jgroups">
     <include file="${transport-config:udp-default.xml}"/>
     <PING/>

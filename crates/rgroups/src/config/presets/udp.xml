@@ -1,5 +1,5 @@
-<!-- Members of one network find each other by IP multicast. Works with members that use JGroups'
-     udp.xml. The lowest protocol comes first. -->
+<!-- Members on the same network discover each other by IP multicast.
+     Interoperates with JGroups' udp.xml. Protocols are listed from the bottom up. -->
 <config xmlns="urn:org:jgroups">
     <include file="${transport-config:udp-default.xml}"/>
     <PING/>

@@ -1,7 +1,7 @@
 //! The queue from the application to the driver.
 //!
-//! It holds the [`SendWindows`] under the same lock, so that admitting a message and queueing it are
-//! one step.
+//! It holds the [`SendWindows`] under the same lock, so that admitting a message and queueing it
+//! are one step.
 
 mod replies;
 mod request;
@@ -163,8 +163,8 @@ impl CommandQueue {
         OpId(self.next_op.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Queues `command`, which must carry the id `op`, and waits for its result. Dropping the future
-    /// cancels the operation.
+    /// Queues `command`, which must carry the id `op`, and waits for its result. Dropping the
+    /// future cancels the operation.
     pub(crate) async fn call(
         &self,
         op: OpId,

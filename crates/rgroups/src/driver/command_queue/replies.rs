@@ -1,23 +1,24 @@
-//! Results on their way to those who wait for them.
+//! Delivery of operation results to the waiting callers.
 //!
-//! Where processors are scarce, the thread that the driver wakes for the first result of a turn takes the driver's
-//! place, finds nothing else to do and sleeps again: two switches for each result. So whoever is woken helps to
-//! hand out the rest. Nothing depends on that: the driver goes on until none is left.
+//! When CPUs are scarce, the thread that the driver wakes for the first result of a turn preempts
+//! the driver, finds no other work and sleeps again, which costs two context switches per result.
+//! Each woken caller therefore helps to deliver the remaining results. This is only an
+//! optimization: the driver continues until the queue is empty.
 
 use rgroups_core::OpResult;
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 
-/// Who waits, and what for.
+/// A caller's reply channel and its result.
 pub(crate) type Reply = (oneshot::Sender<OpResult>, OpResult);
 
-/// Those that were not handed out yet.
+/// The results that have not been delivered yet.
 #[derive(Debug, Default)]
 pub(crate) struct Replies(Mutex<VecDeque<Reply>>);
 
 impl Replies {
-    /// Hands these out.
+    /// Queues `replies` and delivers them.
     pub(crate) fn send(&self, replies: &mut Vec<Reply>) {
         if !replies.is_empty() {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(replies.drain(..));
@@ -25,11 +26,11 @@ impl Replies {
         }
     }
 
-    /// Hands out what is left.
+    /// Delivers all queued results.
     pub(crate) fn help(&self) {
         let next = || self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
         while let Some((to, result)) = next() {
-            // Whoever no longer waits has withdrawn the call.
+            // A dropped receiver means that the caller cancelled the operation.
             let _ = to.send(result);
         }
     }

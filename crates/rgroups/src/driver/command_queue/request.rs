@@ -32,19 +32,19 @@ pub(crate) enum Request {
     },
     /// A command without a result.
     Command(Command),
-    /// Fetches a state, and passes its parts and the outcome to `told`.
+    /// Fetches a state, and passes its chunks and the outcome to `inflow`.
     FetchState {
         call: app::FetchState,
         by: Time,
-        told: Arc<Inflow>,
+        inflow: Arc<Inflow>,
     },
     /// Reports that the reader has a whole state, with its bytes if the reader collected them.
     TakeState {
         take: app::TakeState,
         whole: Option<Bytes>,
     },
-    /// Starts to provide our state, and reports the progress to `outlet`.
-    GiveState {
+    /// Starts providing this member's state, and reports the progress to `outlet`.
+    ProvideState {
         answer: app::AnswerState,
         outlet: Arc<Outlet>,
     },

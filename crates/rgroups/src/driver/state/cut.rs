@@ -1,10 +1,10 @@
-//! What a fetched state contains.
+//! The boundary between a fetched state and later multicasts.
 
 use rgroups_core::Uuid;
 use rgroups_core::types::state_contents::{Contents, Inclusion};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What a fetched state contains: the reader of events leaves it out.
+/// The set of multicasts that a fetched state contains. The event reader skips them.
 #[derive(Debug)]
 pub(crate) struct Cut {
     pub(crate) number: u64,
@@ -26,7 +26,7 @@ impl Cut {
         self.discarded.load(Ordering::Acquire)
     }
 
-    /// How a multicast, given as its stream and sequence number, relates to the state.
+    /// Returns how a multicast, given as its stream and sequence number, relates to the state.
     pub(crate) fn inclusion(&self, (stream, seqno): (Uuid, i64)) -> Inclusion {
         self.contents.inclusion(stream, seqno)
     }

@@ -11,15 +11,15 @@ impl StateError {
             let member = Address(t.provider);
             let outcome = match t.outcome {
                 StateOutcome::Left if t.bytes > 0 => {
-                    format!("left when {} bytes of its state had come", t.bytes)
+                    format!("left after sending {} bytes of its state", t.bytes)
                 }
                 StateOutcome::Left => "left".to_owned(),
                 StateOutcome::Unanswered if t.bytes > 0 => {
-                    format!("said no more when {} bytes of its state had come", t.bytes)
+                    format!("stopped responding after sending {} bytes of its state", t.bytes)
                 }
-                StateOutcome::Unanswered => "no answer".to_owned(),
+                StateOutcome::Unanswered => "no response".to_owned(),
                 StateOutcome::Refused(why) => why.escape_debug().to_string(),
-                // A member that is behind is asked again and again: once is enough to tell.
+                // A lagging provider is retried repeatedly; identical attempts are listed once.
                 StateOutcome::Behind => "its state was too old".to_owned(),
                 other => format!("{other:?}"),
             };

@@ -1,7 +1,8 @@
-//! The application's state: fetched from another member, given to others.
+//! The driver's side of state transfer, for both requester and provider.
 //!
-//! How it travels depends on the protocol in the stack ([`Form`]); what the application sees does
-//! not. A state can be had whole, or in pieces as it comes, and be given in the same two ways.
+//! The protocol in the stack determines how the state is transmitted ([`TransferMode`]), but does
+//! not affect the API. An application can fetch or provide a state either whole or as a stream of
+//! chunks.
 
 mod cut;
 mod error;
@@ -11,7 +12,7 @@ mod requester;
 mod socket;
 
 pub(crate) use cut::Cut;
-pub(crate) use form::Form;
+pub(crate) use form::TransferMode;
 pub(crate) use provider::Outlet;
 pub use provider::{StateResponder, StateWriter};
 pub(crate) use requester::{Fetched, Inflow};
@@ -21,7 +22,8 @@ pub(crate) use socket::{Acceptor, fetch as fetch_from_socket};
 use crate::Address;
 use bytes::Bytes;
 
-/// The state of another member, as it was when that member read its [`StateResponder`].
+/// Another member's state, as of the moment when that member read the [`StateResponder`] from its
+/// events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     provider: Address,
@@ -29,19 +31,19 @@ pub struct State {
 }
 
 impl State {
-    /// Who gave it.
+    /// Returns the member that provided the state.
     #[must_use]
     pub fn provider(&self) -> Address {
         self.provider
     }
 
-    /// What it is.
+    /// Returns the serialised state.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// What it is, taken.
+    /// Consumes the state and returns its bytes.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.bytes

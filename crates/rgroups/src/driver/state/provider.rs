@@ -1,7 +1,7 @@
-//! The state for another member: all at once, or piece by piece.
+//! The provider side of state transfer.
 
-use super::socket::Gift;
-use super::{Form, socket};
+use super::socket::SocketWriter;
+use super::{TransferMode, socket};
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use crate::types::error::SendError;
@@ -15,57 +15,62 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-/// How many bytes a writer may be ahead of what has left.
-pub(super) const AHEAD: u64 = 512_000;
+/// The number of buffered bytes at which a state writer or socket reader waits.
+pub(super) const MAX_BUFFERED: u64 = 512_000;
 
-/// A member asks for our state. What the events before this one said belongs into the state, what
-/// those after it say does not: make the state, or a snapshot of it, before reading on. It may be
-/// sent later, from anywhere.
+/// Another member's request for this member's state.
 ///
-/// When the last clone is dropped without an answer, the other member is told that there is none,
-/// and asks somebody else.
+/// The state must reflect all events before this one and none after it, so serialise it or take a
+/// snapshot before reading the next event. It can be sent later, from any task.
+///
+/// Dropping the last clone without responding refuses the request, and the requester tries another
+/// member.
 #[derive(Clone)]
 pub struct StateResponder {
-    inner: Arc<Question>,
+    inner: Arc<PendingRequest>,
 }
 
 #[derive(Clone)]
-pub(super) struct Asked {
+pub(super) struct RequestHandle {
     pub(super) shared: Arc<Shared>,
     pub(super) request: u64,
     pub(super) by: Address,
 }
 
-struct Question {
-    asked: Asked,
-    answered: AtomicBool,
+struct PendingRequest {
+    handle: RequestHandle,
+    responded: AtomicBool,
 }
 
 impl StateResponder {
     pub(crate) fn new(shared: Arc<Shared>, request: u64, by: Uuid) -> Self {
-        let asked = Asked { shared, request, by: Address(by) };
-        Self { inner: Arc::new(Question { asked, answered: AtomicBool::new(false) }) }
+        let handle = RequestHandle { shared, request, by: Address(by) };
+        Self { inner: Arc::new(PendingRequest { handle, responded: AtomicBool::new(false) }) }
     }
 
-    /// Who asks.
+    /// Returns the member that requests the state.
     #[must_use]
     pub fn requester(&self) -> Address {
-        self.inner.asked.by
+        self.inner.handle.by
     }
 
-    /// Gives the state at once; `Ok` means, as with [`Channel::send`](crate::Channel::send), that
-    /// flow control has accepted it; in a stack with STATE or STATE_SOCK, that all of it has left.
-    /// With STATE_TRANSFER at most about 2 GB (64 kB over UDP without fragmentation): a larger one
-    /// is refused here, and the other member is told why.
+    /// Sends the whole state.
     ///
-    /// [`SendError::NotMember`]: the other member has left, or was answered already.
+    /// As with [`Channel::send`](crate::Channel::send), `Ok` means that flow control has accepted
+    /// the state. With STATE or STATE_SOCK it means that all of it has been sent.
+    ///
+    /// # Errors
+    /// Returns [`SendError::NotMember`] if the requester has left or has already received a
+    /// response.
+    ///
+    /// With STATE_TRANSFER, a state is limited to about 2 GB (64 kB over UDP without
+    /// fragmentation). A larger one is refused, and the requester receives the reason.
     ///
     /// # Cancel safety
-    /// If the future is dropped before flow control has accepted the state, the other member is told
-    /// that there is none.
+    /// Dropping the future before flow control has accepted the state refuses the request.
     pub async fn send(self, state: impl Into<Bytes>) -> Result<(), SendError> {
         let state = state.into();
-        if let Form::Socket(_) = self.inner.asked.shared.form {
+        if let TransferMode::Socket(_) = self.inner.handle.shared.form {
             let by = self.requester();
             let not_sent = |e| match e {
                 StateError::Closed => SendError::Closed,
@@ -75,57 +80,59 @@ impl StateResponder {
             writer.write(state).await.map_err(not_sent)?;
             return writer.finish().await.map_err(not_sent);
         }
-        self.inner.answered.store(true, Ordering::Relaxed);
-        match self.inner.asked.call(StateAnswer::Whole(Some(state))).await {
+        self.inner.responded.store(true, Ordering::Relaxed);
+        match self.inner.handle.respond_and_wait(StateAnswer::Whole(Some(state))).await {
             Some(OpResult::Refused(r)) => Err(crate::types::error::refusal(r)),
             Some(_) => Ok(()),
             None => Err(SendError::Closed),
         }
     }
 
-    /// Gives the state piece by piece. In a stack with STATE or STATE_SOCK every piece travels as
-    /// soon as the other member has room for it, so a state may be larger than any memory; with
-    /// STATE_TRANSFER the pieces are put together first.
+    /// Returns a writer that sends the state in chunks.
+    ///
+    /// With STATE or STATE_SOCK, each chunk is sent as soon as the requester has capacity for it,
+    /// so the state may be larger than memory. With STATE_TRANSFER, the chunks are buffered and
+    /// sent as one message.
     pub fn stream(self) -> StateWriter {
-        self.inner.answered.store(true, Ordering::Relaxed);
-        let asked = self.inner.asked.clone();
-        let way = match &asked.shared.form {
-            Form::Whole => Way::Whole,
-            Form::Parts { size } => {
+        self.inner.responded.store(true, Ordering::Relaxed);
+        let handle = self.inner.handle.clone();
+        let sink = match &handle.shared.form {
+            TransferMode::Whole => Sink::Whole,
+            TransferMode::Parts { size } => {
                 let outlet = Arc::new(Outlet::default());
                 let begins = StateAnswer::Begins { socket: None };
-                let (answer, told) = (asked.answer(begins), Arc::clone(&outlet));
-                asked.shared.commands.push(Request::GiveState { answer, outlet: told });
-                Way::Parts { outlet, size: *size }
+                let (answer, progress) = (handle.answer(begins), Arc::clone(&outlet));
+                handle.shared.commands.push(Request::ProvideState { answer, outlet: progress });
+                Sink::Parts { outlet, size: *size }
             }
-            Form::Socket(form) => {
+            TransferMode::Socket(form) => {
                 let outlet = Arc::new(Outlet::default());
-                let gift = socket::offer(&asked, form, Arc::clone(&outlet));
-                Way::Socket { outlet, gift }
+                let conn = socket::offer(&handle, form, Arc::clone(&outlet));
+                Sink::Socket { outlet, conn }
             }
         };
         let buffer = BytesMut::new();
-        StateWriter { asked, way, buffer, accepted: 0, finished: false }
+        StateWriter { handle, sink, buffer, accepted: 0, finished: false }
     }
 
-    /// Says why there is no state; the other member asks somebody else.
+    /// Refuses the request with a reason. The requester then tries another member.
     pub fn refuse(self, reason: impl AsRef<str>) {
         self.inner.refuse(reason.as_ref());
     }
 }
 
-impl Asked {
+impl RequestHandle {
     pub(super) fn answer(&self, answer: StateAnswer) -> AnswerState {
         AnswerState { op: None, request: self.request, to: self.by.0, answer }
     }
 
-    pub(super) fn tell(&self, answer: StateAnswer) {
+    pub(super) fn respond(&self, answer: StateAnswer) {
         let answer = self.answer(answer);
         self.shared.commands.push(Request::Command(Command::AnswerState(answer)));
     }
 
-    /// An answer whose effect is waited for; `None`: the channel closed.
-    async fn call(&self, answer: StateAnswer) -> Option<OpResult> {
+    /// Submits a response and waits for its result. Returns `None` if the channel is closed.
+    async fn respond_and_wait(&self, answer: StateAnswer) -> Option<OpResult> {
         let op = self.shared.commands.next_op();
         let command = Command::AnswerState(AnswerState { op: Some(op), ..self.answer(answer) });
         let result = self.shared.commands.call(op, command, None, None).await;
@@ -133,17 +140,17 @@ impl Asked {
     }
 }
 
-impl Question {
+impl PendingRequest {
     fn refuse(&self, why: &str) {
-        if !self.answered.swap(true, Ordering::Relaxed) {
-            self.asked.tell(StateAnswer::Refused(why.into()));
+        if !self.responded.swap(true, Ordering::Relaxed) {
+            self.handle.respond(StateAnswer::Refused(why.into()));
         }
     }
 }
 
-impl Drop for Question {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
-        self.refuse("its application does not answer Event::StateRequested");
+        self.refuse("its application did not respond to Event::StateRequested");
     }
 }
 
@@ -160,7 +167,7 @@ impl PartialEq for StateResponder {
     }
 }
 
-/// What a writer is told: how far its bytes have left, or that nobody wants them.
+/// Reports to a [`StateWriter`] how many bytes have been sent, or that the transfer was aborted.
 #[derive(Debug, Default)]
 pub(crate) struct Outlet {
     state: Mutex<Progress>,
@@ -169,13 +176,13 @@ pub(crate) struct Outlet {
 #[derive(Debug, Default)]
 struct Progress {
     sent: u64,
-    over: Option<Arc<str>>,
+    abort: Option<Arc<str>>,
     writer: Option<Waker>,
 }
 
 impl Outlet {
     fn lock(&self) -> MutexGuard<'_, Progress> {
-        // No code that can panic leaves the state half changed.
+        // No code that can panic leaves the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -189,149 +196,161 @@ impl Outlet {
         }
     }
 
-    /// So many bytes have left.
+    /// Records the total number of bytes sent.
     pub(crate) fn sent(&self, bytes: u64) {
         self.change(|s| s.sent = s.sent.max(bytes));
     }
 
-    /// Nobody wants more.
-    pub(crate) fn over(&self, why: Arc<str>) {
+    /// Aborts the transfer. The first reason is kept.
+    pub(crate) fn abort(&self, why: Arc<str>) {
         self.change(|s| {
-            s.over.get_or_insert(why);
+            s.abort.get_or_insert(why);
         });
     }
 
-    pub(super) fn why_over(&self) -> Option<Arc<str>> {
-        self.lock().over.clone()
+    pub(super) fn abort_reason(&self) -> Option<Arc<str>> {
+        self.lock().abort.clone()
     }
 }
 
-/// How the pieces travel.
-enum Way {
+/// The destination of a writer's chunks.
+enum Sink {
     Whole,
     Parts { outlet: Arc<Outlet>, size: usize },
-    Socket { outlet: Arc<Outlet>, gift: Gift },
+    Socket { outlet: Arc<Outlet>, conn: SocketWriter },
 }
 
-/// The state for a member that asked for it, piece by piece. Without [`StateWriter::finish`] the
-/// other member has no state and asks somebody else.
+/// Streams the state to a requester. Created by [`StateResponder::stream`].
+///
+/// If the writer is dropped without [`StateWriter::finish`], the transfer is aborted and the
+/// requester tries another member.
 #[must_use = "the state is complete only after finish()"]
 pub struct StateWriter {
-    asked: Asked,
-    way: Way,
-    /// Small pieces are put together.
+    handle: RequestHandle,
+    sink: Sink,
+    /// Coalesces small writes.
     buffer: BytesMut,
     accepted: u64,
     finished: bool,
 }
 
 impl StateWriter {
-    /// Whom it is for.
+    /// Returns the member that requests the state.
     #[must_use]
     pub fn requester(&self) -> Address {
-        self.asked.by
+        self.handle.by
     }
 
-    /// How many bytes were written.
+    /// Returns the number of bytes written so far.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.accepted + self.buffer.len() as u64
     }
 
-    /// The next bytes. Waits while the other member reads more slowly than this one writes.
-    /// [`StateError::NotWanted`]: that member has left or given up, and nothing more is of use.
+    /// Appends bytes to the state. Waits if the requester reads more slowly than this member
+    /// writes.
+    ///
+    /// # Errors
+    /// Returns [`StateError::NotWanted`] if the requester has left or cancelled the transfer, and
+    /// [`StateError::Closed`] if the channel is closed. Stop writing in either case.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the bytes may or may not be in the state: drop the writer too.
+    /// This method is not cancel safe. If the future is dropped, the bytes may or may not be part
+    /// of the state, so drop the writer too.
     pub async fn write(&mut self, bytes: impl Into<Bytes>) -> Result<(), StateError> {
         let bytes = bytes.into();
-        let least = match &self.way {
-            Way::Whole => usize::MAX,
-            Way::Parts { size, .. } => *size,
-            Way::Socket { gift, .. } => gift.buffer,
+        let min_chunk = match &self.sink {
+            Sink::Whole => usize::MAX,
+            Sink::Parts { size, .. } => *size,
+            Sink::Socket { conn, .. } => conn.buffer,
         };
-        if self.buffer.len() + bytes.len() < least {
+        if self.buffer.len() + bytes.len() < min_chunk {
             self.buffer.extend_from_slice(&bytes);
             return Ok(());
         }
         self.flush().await?;
-        self.pass(bytes).await
+        self.send_chunk(bytes).await
     }
 
-    /// That was all: `Ok` when all of it has left. The other member still has to read it, and may
-    /// ask somebody else if it is cut off before.
+    /// Completes the state and waits until all of it has been sent.
+    ///
+    /// The requester may not have read it yet, and may still switch to another provider if it loses
+    /// contact first.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`StateWriter::write`].
     pub async fn finish(mut self) -> Result<(), StateError> {
-        if let Way::Whole = self.way {
+        if let Sink::Whole = self.sink {
             self.finished = true;
             let whole = std::mem::take(&mut self.buffer).freeze();
-            return self.ended(self.asked.call(StateAnswer::Whole(Some(whole))).await);
+            return self.ended(self.handle.respond_and_wait(StateAnswer::Whole(Some(whole))).await);
         }
         self.flush().await?;
-        if let Way::Socket { gift, .. } = &mut self.way {
-            gift.finish().await;
+        if let Sink::Socket { conn, .. } = &mut self.sink {
+            conn.finish().await;
         }
-        if let Some(why) = self.outlet().and_then(Outlet::why_over) {
+        if let Some(why) = self.outlet().and_then(Outlet::abort_reason) {
             return Err(self.not_wanted(&why));
         }
-        let result = self.asked.call(StateAnswer::Ends).await;
+        let result = self.handle.respond_and_wait(StateAnswer::Ends).await;
         self.finished = true;
         self.ended(result)
     }
 
-    /// Says why there is no state, or no more of it; the other member asks somebody else.
+    /// Aborts the transfer with a reason. The requester then tries another member.
     pub fn refuse(mut self, reason: impl AsRef<str>) {
         self.finished = true;
-        self.asked.tell(StateAnswer::Refused(reason.as_ref().into()));
+        self.handle.respond(StateAnswer::Refused(reason.as_ref().into()));
     }
 
     async fn flush(&mut self) -> Result<(), StateError> {
         let rest = self.buffer.split().freeze();
-        if rest.is_empty() { Ok(()) } else { self.pass(rest).await }
+        if rest.is_empty() { Ok(()) } else { self.send_chunk(rest).await }
     }
 
-    async fn pass(&mut self, bytes: Bytes) -> Result<(), StateError> {
-        self.room().await?;
+    async fn send_chunk(&mut self, bytes: Bytes) -> Result<(), StateError> {
+        self.wait_for_capacity().await?;
         self.accepted += bytes.len() as u64;
-        match &self.way {
-            Way::Whole => {}
-            Way::Parts { .. } => self.asked.tell(StateAnswer::Part(bytes)),
-            Way::Socket { gift, .. } => gift.write(bytes),
+        match &self.sink {
+            Sink::Whole => {}
+            Sink::Parts { .. } => self.handle.respond(StateAnswer::Part(bytes)),
+            Sink::Socket { conn, .. } => conn.write(bytes),
         }
         Ok(())
     }
 
     fn outlet(&self) -> Option<&Outlet> {
-        match &self.way {
-            Way::Whole => None,
-            Way::Parts { outlet, .. } | Way::Socket { outlet, .. } => Some(outlet),
+        match &self.sink {
+            Sink::Whole => None,
+            Sink::Parts { outlet, .. } | Sink::Socket { outlet, .. } => Some(outlet),
         }
     }
 
-    /// Waits until not too much is ahead of what has left.
-    async fn room(&self) -> Result<(), StateError> {
+    /// Waits until fewer than [`MAX_BUFFERED`] bytes are unsent.
+    async fn wait_for_capacity(&self) -> Result<(), StateError> {
         let Some(outlet) = self.outlet() else { return Ok(()) };
-        let over = poll_fn(|cx| {
+        let abort = poll_fn(|cx| {
             let mut state = outlet.lock();
-            if let Some(why) = &state.over {
+            if let Some(why) = &state.abort {
                 return Poll::Ready(Some(Arc::clone(why)));
             }
-            if self.accepted - state.sent.min(self.accepted) < AHEAD {
+            if self.accepted - state.sent.min(self.accepted) < MAX_BUFFERED {
                 return Poll::Ready(None);
             }
             state.writer = Some(cx.waker().clone());
             Poll::Pending
         });
-        match over.await {
+        match abort.await {
             None => Ok(()),
             Some(why) => Err(self.not_wanted(&why)),
         }
     }
 
     fn not_wanted(&self, why: &str) -> StateError {
-        if !self.asked.shared.commands.is_open() {
+        if !self.handle.shared.commands.is_open() {
             return StateError::Closed;
         }
-        let by = self.asked.shared.label(self.asked.by);
+        let by = self.handle.shared.label(self.handle.by);
         StateError::NotWanted { by, why: why.to_owned() }
     }
 
@@ -339,9 +358,9 @@ impl StateWriter {
         match result {
             None => Err(StateError::Closed),
             Some(OpResult::Refused(why)) => {
-                let said = self.outlet().and_then(Outlet::why_over);
+                let abort_reason = self.outlet().and_then(Outlet::abort_reason);
                 let why = crate::types::error::refusal(why).to_string();
-                Err(self.not_wanted(said.as_deref().unwrap_or(&why)))
+                Err(self.not_wanted(abort_reason.as_deref().unwrap_or(&why)))
             }
             Some(_) => Ok(()),
         }
@@ -351,7 +370,8 @@ impl StateWriter {
 impl Drop for StateWriter {
     fn drop(&mut self) {
         if !self.finished {
-            self.asked.tell(StateAnswer::Refused("its application gave the state up".into()));
+            self.handle
+                .respond(StateAnswer::Refused("its application aborted the transfer".into()));
         }
     }
 }

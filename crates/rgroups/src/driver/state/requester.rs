@@ -1,4 +1,5 @@
-//! A state as it comes: from the driver, or from a connection, to whoever reads it.
+//! The requester side of state transfer. Passes chunks from the driver or a socket to the
+//! application.
 
 use super::State;
 use crate::driver::command_queue::Request;
@@ -15,19 +16,20 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// How a call for a state ended in the stack.
+/// The stack's result for a state request.
 pub(crate) type Fetched = Result<Option<FetchedState>, StateFailure>;
 
-/// What the reader has taken is reported when it is so much, or when there is nothing to take.
-const REPORT: u64 = 64_000;
+/// The number of read bytes after which the reader reports its progress. It also reports when no
+/// chunk is available.
+const REPORT_THRESHOLD: u64 = 64_000;
 
-/// What [`StateReader::next`] gives.
+/// An item returned by [`StateReader::next`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StatePart {
-    /// This member begins to give its state. What came before is void, because another member's
-    /// state has another cut: whoever has stored it throws it away.
+    /// The given provider starts to send its state. Discard all earlier bytes, because each
+    /// provider's state covers a different set of messages.
     Begins(Address),
-    /// The next bytes.
+    /// The next chunk of the state.
     Bytes(Bytes),
 }
 
@@ -42,11 +44,11 @@ enum Piece {
 struct Pieces {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// The attempt that began last.
+    /// The number of the most recent attempt.
     attempt: u64,
     outcome: Option<Fetched>,
     reader: Option<Waker>,
-    /// Nobody reads.
+    /// Whether the reader was dropped.
     abandoned: bool,
 }
 
@@ -56,13 +58,13 @@ impl Pieces {
     }
 }
 
-/// What came and was not read. Its length is bounded: by what the stack lets a provider send, or by
-/// whoever reads the connection.
+/// The queue of received but unread chunks. It is bounded by the window that the stack grants the
+/// provider, or by the thread that reads the socket.
 #[derive(Debug)]
 pub(crate) struct Inflow {
     state: Mutex<Pieces>,
-    /// Room for whoever reads a connection.
-    room: Condvar,
+    /// Wakes the thread that reads the socket when the queue has capacity.
+    not_full: Condvar,
     shared: Weak<Shared>,
 }
 
@@ -81,7 +83,7 @@ impl Drop for Inflow {
 
 impl Inflow {
     fn lock(&self) -> MutexGuard<'_, Pieces> {
-        // No code that can panic leaves the state half changed.
+        // No code that can panic leaves the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -90,13 +92,13 @@ impl Inflow {
         change(&mut state);
         let reader = state.reader.take();
         drop(state);
-        self.room.notify_all();
+        self.not_full.notify_all();
         if let Some(reader) = reader {
             reader.wake();
         }
     }
 
-    /// What came before is void.
+    /// Starts a new attempt and discards all queued chunks.
     pub(crate) fn begins(&self, attempt: u64, provider: Uuid) {
         self.change(|s| {
             s.pieces.clear();
@@ -116,7 +118,8 @@ impl Inflow {
         self.change(|s| s.pieces.push_back(Piece::Ends));
     }
 
-    /// The call ended. A state in one message is all of it at once.
+    /// Records the result of the operation. A state that arrived in one message is queued as a
+    /// single chunk.
     pub(crate) fn close(&self, outcome: Fetched) {
         self.change(|s| {
             if let Ok(Some(FetchedState { provider, state: Some(bytes), .. })) = &outcome {
@@ -127,21 +130,21 @@ impl Inflow {
         });
     }
 
-    /// The driver ends.
+    /// Fails the transfer because the driver is stopping.
     pub(crate) fn shut(&self) {
         self.close(Err(StateFailure { end: StateEnd::Closed, tried: Vec::new() }));
     }
 
-    /// Whether what comes of this attempt is of no more use.
+    /// Returns `true` if further data from this attempt is no longer needed.
     pub(super) fn is_over(&self, attempt: u64) -> bool {
         self.lock().is_over(attempt)
     }
 
-    /// Something of a connection, from whoever reads it: waits for room below `limit` bytes. False
-    /// when this attempt is over.
+    /// Queues a chunk from a socket, or the end of the state for `None`. Blocks until fewer than
+    /// `limit` bytes are queued. Returns `false` if the attempt is over.
     pub(super) fn feed(&self, attempt: u64, bytes: Option<Bytes>, limit: usize) -> bool {
         let waits = |s: &mut Pieces| !s.is_over(attempt) && s.bytes >= limit;
-        let state = self.room.wait_while(self.lock(), waits);
+        let state = self.not_full.wait_while(self.lock(), waits);
         let state = state.unwrap_or_else(PoisonError::into_inner);
         if state.is_over(attempt) {
             return false;
@@ -155,13 +158,15 @@ impl Inflow {
     }
 }
 
-/// The state of another member, piece by piece. The state is complete, and fits to what
-/// [`Events`](crate::Events) says next, when [`StateReader::next`] gives `None`; before that it may
-/// begin anew with another member. Until then `Events` has nothing new.
+/// Reads another member's state as a stream of chunks.
 ///
-/// Reading is what keeps the provider going: what is not read is not sent, so a state needs little
-/// memory, however large it is. Dropping the reader cancels the transfer. If it had already
-/// completed, [`Event::StateDiscarded`](crate::Event::StateDiscarded) is raised.
+/// The state is complete, and consistent with the next item of [`Events`](crate::Events), when
+/// [`StateReader::next`] returns `None`. Until then, the transfer may restart with another
+/// provider, and `Events` yields nothing new.
+///
+/// The provider sends only as fast as the reader reads, so a state of any size needs little memory.
+/// Dropping the reader cancels the transfer. If the transfer had already completed,
+/// [`Event::StateDiscarded`](crate::Event::StateDiscarded) is raised.
 #[derive(Debug)]
 pub struct StateReader {
     shared: Arc<Shared>,
@@ -169,16 +174,16 @@ pub struct StateReader {
     op: OpId,
     attempt: u64,
     provider: Option<Address>,
-    /// Bytes that were returned, of which the last piece may still be in use.
+    /// Bytes returned in the current attempt. The last chunk may still be in use.
     returned: u64,
     reported: u64,
     total: u64,
-    /// For those who want everything at once.
-    collects: Option<Collected>,
-    over: bool,
+    /// Accumulates the state for [`StateReader::whole`].
+    assembled: Option<Collected>,
+    finished: bool,
 }
 
-/// A state that is put together.
+/// A state that is being assembled from chunks.
 #[derive(Debug)]
 enum Collected {
     Some(BytesMut),
@@ -186,20 +191,19 @@ enum Collected {
 }
 
 impl StateReader {
-    /// Asks for a state.
-    pub(crate) fn ask(
+    /// Submits a state request.
+    pub(crate) fn request(
         shared: &Arc<Shared>,
         from: Option<Address>,
         timeout: Duration,
     ) -> Result<Self, StateError> {
-        let (state, room) = Default::default();
-        let inflow = Arc::new(Inflow { state, room, shared: Arc::downgrade(shared) });
+        let (state, not_full) = Default::default();
+        let inflow = Arc::new(Inflow { state, not_full, shared: Arc::downgrade(shared) });
         let from = from.map(|a| a.0);
-        let told = Arc::clone(&inflow);
         let by = shared.clock.now() + timeout;
         let op = shared.commands.next_op();
         let call = FetchState { op, from, timeout };
-        if !shared.commands.submit(Request::FetchState { call, by, told }) {
+        if !shared.commands.submit(Request::FetchState { call, by, inflow: Arc::clone(&inflow) }) {
             return Err(StateError::Closed);
         }
         Ok(Self {
@@ -211,61 +215,66 @@ impl StateReader {
             returned: 0,
             reported: 0,
             total: 0,
-            collects: None,
-            over: false,
+            assembled: None,
+            finished: false,
         })
     }
 
-    /// The next piece; `None` when the state is complete, or when there is none because this is the
-    /// first member or the provider has nothing to give ([`StateReader::provider`] is `None` then).
+    /// Waits for the next part of the state.
     ///
-    /// A piece counts as read when this is called again.
+    /// Returns `None` when the state is complete. It also returns `None` if there is no state,
+    /// because this is the first member or the provider's state is absent;
+    /// [`StateReader::provider`] is then `None` too. A chunk counts as read when this method is
+    /// called again.
+    ///
+    /// # Errors
+    /// Returns a [`StateError`] if the transfer fails.
     ///
     /// # Cancel safety
-    /// Safe: a piece is taken only when it is returned.
+    /// This method is cancel safe. A part is removed from the queue only when it is returned.
     pub async fn next(&mut self) -> Result<Option<StatePart>, StateError> {
         std::future::poll_fn(|cx| self.poll_part(cx)).await
     }
 
-    /// Who gives the state, at the moment.
+    /// Returns the current provider.
     #[must_use]
     pub fn provider(&self) -> Option<Address> {
         self.provider
     }
 
-    /// How many bytes were read of the state of [`StateReader::provider`].
+    /// Returns the number of bytes read from the current provider.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.returned
     }
 
-    /// How many bytes were read in all, with those of members that did not come to the end.
+    /// Returns the total number of bytes read, including those of failed attempts.
     #[must_use]
     pub fn bytes_in_all(&self) -> u64 {
         self.total
     }
 
-    /// Everything at once, as [`Channel::fetch_state`](crate::Channel::fetch_state) gives it.
+    /// Reads the whole state, as returned by [`Channel::fetch_state`](crate::Channel::fetch_state).
     pub(crate) async fn whole(mut self) -> Result<Option<State>, StateError> {
-        self.collects = Some(Collected::Some(BytesMut::new()));
-        let mut only: Option<Bytes> = None;
+        self.assembled = Some(Collected::Some(BytesMut::new()));
+        let mut last_chunk: Option<Bytes> = None;
         while let Some(part) = self.next().await? {
-            only = match part {
+            last_chunk = match part {
                 StatePart::Begins(_) => None,
                 StatePart::Bytes(bytes) => Some(bytes),
             };
         }
         let Some(provider) = self.provider else { return Ok(None) };
-        let bytes = match self.collects.take() {
+        let bytes = match self.assembled.take() {
             Some(Collected::All(all)) => all,
-            // A state in one message.
-            Some(Collected::Some(_)) | None => only.unwrap_or_default(),
+            // The state arrived in one message.
+            Some(Collected::Some(_)) | None => last_chunk.unwrap_or_default(),
         };
         Ok(Some(State { provider, bytes }))
     }
 
     fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<StatePart>, StateError>> {
-        if self.over {
+        if self.finished {
             return Poll::Ready(Ok(None));
         }
         loop {
@@ -273,7 +282,7 @@ impl StateReader {
             let Some(piece) = state.pieces.pop_front() else {
                 if let Some(outcome) = state.outcome.clone() {
                     drop(state);
-                    self.over = true;
+                    self.finished = true;
                     let shared = &self.shared;
                     return Poll::Ready(match outcome {
                         Ok(_) => Ok(None),
@@ -289,15 +298,15 @@ impl StateReader {
                 state.bytes = state.bytes.saturating_sub(b.len());
             }
             drop(state);
-            self.inflow.room.notify_all();
-            if self.returned - self.reported >= REPORT {
+            self.inflow.not_full.notify_all();
+            if self.returned - self.reported >= REPORT_THRESHOLD {
                 self.report();
             }
             match piece {
                 Piece::Begins { attempt, provider } => {
                     (self.attempt, self.returned, self.reported) = (attempt, 0, 0);
                     self.provider = Some(Address(provider));
-                    if let Some(collected) = &mut self.collects {
+                    if let Some(collected) = &mut self.assembled {
                         *collected = Collected::Some(BytesMut::new());
                     }
                     return Poll::Ready(Ok(Some(StatePart::Begins(Address(provider)))));
@@ -305,19 +314,21 @@ impl StateReader {
                 Piece::Bytes(b) => {
                     self.returned += b.len() as u64;
                     self.total += b.len() as u64;
-                    // A state in one message is not copied.
-                    if let (Some(Collected::Some(some)), 1..) = (&mut self.collects, self.attempt) {
-                        some.extend_from_slice(&b);
+                    // A state that arrives in one message (attempt 0) is not copied.
+                    if let (Some(Collected::Some(partial)), 1..) =
+                        (&mut self.assembled, self.attempt)
+                    {
+                        partial.extend_from_slice(&b);
                     }
                     return Poll::Ready(Ok(Some(StatePart::Bytes(b))));
                 }
                 Piece::Ends => {
-                    let whole = match self.collects.take() {
-                        Some(Collected::Some(some)) => Some(some.freeze()),
+                    let whole = match self.assembled.take() {
+                        Some(Collected::Some(partial)) => Some(partial.freeze()),
                         Some(Collected::All(all)) => Some(all),
                         None => None,
                     };
-                    self.collects = whole.clone().map(Collected::All);
+                    self.assembled = whole.clone().map(Collected::All);
                     let take = self.taken(Taken::All);
                     self.shared.commands.push(Request::TakeState { take, whole });
                 }
@@ -329,7 +340,7 @@ impl StateReader {
         TakeState { op: self.op, attempt: self.attempt, taken }
     }
 
-    /// What was returned before is read now.
+    /// Reports all previously returned bytes as read.
     fn report(&mut self) {
         if self.returned > self.reported {
             self.reported = self.returned;
@@ -341,7 +352,7 @@ impl StateReader {
 
 impl Drop for StateReader {
     fn drop(&mut self) {
-        if !self.over {
+        if !self.finished {
             self.inflow.change(|s| s.abandoned = true);
             self.shared.commands.push(Request::Command(Command::Cancel(self.op)));
         }

@@ -1,12 +1,13 @@
-//! STATE_SOCK: a state over a TCP connection of its own. Whoever is asked listens and says where;
-//! whoever asks connects, says who it is, and reads until the connection ends. That the state is
-//! complete is known only when the provider says so through the stack.
+//! STATE_SOCK: state transfer over a dedicated TCP connection.
 //!
-//! Each connection has a thread, because blocking reads and writes are what keeps one side from
-//! running ahead of the other.
+//! The provider listens and announces its address. The requester connects, sends its own address
+//! and reads until the connection closes. The state is known to be complete only when the provider
+//! confirms it through the stack.
+//!
+//! Each connection has its own thread, because blocking reads and writes provide the backpressure.
 
-use super::form::SocketForm;
-use super::provider::{AHEAD, Asked, Outlet};
+use super::form::SocketSettings;
+use super::provider::{MAX_BUFFERED, Outlet, RequestHandle};
 use super::requester::Inflow;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
@@ -25,28 +26,28 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 use tokio::sync::oneshot;
 
-/// How long a connection may take to be made, and to say who it is.
+/// The timeout for connecting, and for the requester to send its address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a silent connection is looked at.
-const LOOK: Duration = Duration::from_millis(500);
-/// Connections that may not have said yet who they are.
-const STRANGERS: usize = 16;
-/// A UUID with its kind in front.
-const NAME: usize = 17;
+/// The interval at which an idle connection checks for cancellation and timeouts.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum number of connections that have not sent their address yet.
+const MAX_UNIDENTIFIED: usize = 16;
+/// The length of an encoded address in bytes: a type byte and a UUID.
+const ADDRESS_LEN: usize = 17;
 
-/// The socket of a member that gives its state.
+/// The listening socket of a provider.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     bound: SocketAddr,
     announced: SocketAddr,
     stopped: AtomicBool,
-    strangers: AtomicUsize,
-    /// Who is expected.
+    unidentified: AtomicUsize,
+    /// The requesters that are expected to connect.
     expected: Mutex<HashMap<Uuid, mpsc::Sender<TcpStream>>>,
 }
 
 impl Acceptor {
-    fn open(form: &SocketForm) -> io::Result<Arc<Self>> {
+    fn open(form: &SocketSettings) -> io::Result<Arc<Self>> {
         let at = SocketAddr::new(form.ip, form.port);
         let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
@@ -61,61 +62,62 @@ impl Acceptor {
             bound,
             announced: form.external.announced(bound),
             stopped: AtomicBool::new(false),
-            strangers: AtomicUsize::new(0),
+            unidentified: AtomicUsize::new(0),
             expected: Mutex::default(),
         });
-        let serves = Arc::clone(&acceptor);
+        let accepting = Arc::clone(&acceptor);
         let name = "rgroups state socket".to_owned();
-        thread::Builder::new().name(name).spawn(move || serves.accept(&listener))?;
+        thread::Builder::new().name(name).spawn(move || accepting.accept(&listener))?;
         Ok(acceptor)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, mpsc::Sender<TcpStream>>> {
-        // No code that can panic leaves the map half changed.
+        // No code that can panic leaves the map inconsistent.
         self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
         while !self.stopped.load(Ordering::Acquire) {
             let Ok((stream, _)) = listener.accept() else {
-                // Nothing that one connection can do ends this loop.
-                thread::sleep(LOOK);
+                // A failed connection must not end the loop.
+                thread::sleep(POLL_INTERVAL);
                 continue;
             };
-            if self.strangers.fetch_add(1, Ordering::AcqRel) >= STRANGERS {
-                self.strangers.fetch_sub(1, Ordering::AcqRel);
+            if self.unidentified.fetch_add(1, Ordering::AcqRel) >= MAX_UNIDENTIFIED {
+                self.unidentified.fetch_sub(1, Ordering::AcqRel);
                 continue;
             }
-            let me = Arc::clone(self);
-            let greets = thread::Builder::new().spawn(move || {
-                me.greet(stream);
-                me.strangers.fetch_sub(1, Ordering::AcqRel);
+            let acceptor = Arc::clone(self);
+            let identifier = thread::Builder::new().spawn(move || {
+                acceptor.identify(stream);
+                acceptor.unidentified.fetch_sub(1, Ordering::AcqRel);
             });
-            if greets.is_err() {
-                self.strangers.fetch_sub(1, Ordering::AcqRel);
+            if identifier.is_err() {
+                self.unidentified.fetch_sub(1, Ordering::AcqRel);
             }
         }
     }
 
-    /// Hands the connection to whoever expects it; any other one is closed.
-    fn greet(&self, mut stream: TcpStream) {
-        let mut name = [0u8; NAME];
-        let said = stream
+    /// Reads the peer's address and passes the connection to the writer that expects it. Closes any
+    /// other connection.
+    fn identify(&self, mut stream: TcpStream) {
+        let mut name = [0u8; ADDRESS_LEN];
+        let received = stream
             .set_read_timeout(Some(CONNECT_TIMEOUT))
             .and_then(|()| stream.read_exact(&mut name));
-        if said.is_err() {
+        if received.is_err() {
             return;
         }
         let address = decode_addr(&mut Reader::new(Bytes::copy_from_slice(&name)));
-        let who = address.ok().flatten().and_then(|a| a.uuid());
-        let expects = who.and_then(|who| self.lock().remove(&who));
-        if let Some(expects) = expects {
-            // It no longer waits: then the connection is closed.
-            let _ = expects.send(stream);
+        let peer = address.ok().flatten().and_then(|a| a.uuid());
+        let stream_tx = peer.and_then(|peer| self.lock().remove(&peer));
+        if let Some(stream_tx) = stream_tx {
+            // If the writer has stopped waiting, the connection is closed.
+            let _ = stream_tx.send(stream);
         }
     }
 
-    /// No more connections. Those that are being served go on.
+    /// Stops accepting connections. Running transfers continue.
     pub(crate) fn stop(&self) {
         if !self.stopped.swap(true, Ordering::AcqRel) {
             let ip = match self.bound.ip() {
@@ -123,7 +125,7 @@ impl Acceptor {
                 IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
                 ip => ip,
             };
-            // Wakes the thread that accepts; it looks at `stopped` then.
+            // Wake the accepting thread so that it checks `stopped`.
             let at = SocketAddr::new(ip, self.bound.port());
             let _ = TcpStream::connect_timeout(&at, CONNECT_TIMEOUT);
             self.lock().clear();
@@ -131,23 +133,23 @@ impl Acceptor {
     }
 }
 
-/// The writer's end of a connection.
-pub(super) struct Gift {
-    /// Bytes that are written at once.
+/// The handle to the thread that writes a state to a connection.
+pub(super) struct SocketWriter {
+    /// The size of each write, in bytes.
     pub(super) buffer: usize,
     pieces: Option<mpsc::Sender<Bytes>>,
     done: Option<oneshot::Receiver<()>>,
 }
 
-impl Gift {
+impl SocketWriter {
     pub(super) fn write(&self, bytes: Bytes) {
         if let Some(pieces) = &self.pieces {
-            // Fails only when the thread has ended, which the outlet tells.
+            // This fails only if the thread has ended, which the outlet reports.
             let _ = pieces.send(bytes);
         }
     }
 
-    /// Everything has been written, or cannot be.
+    /// Waits until all chunks are written or the connection has failed.
     pub(super) async fn finish(&mut self) {
         self.pieces = None;
         if let Some(done) = self.done.take() {
@@ -156,86 +158,94 @@ impl Gift {
     }
 }
 
-/// Tells the member that asked where it can read, and starts to write what it will be given.
-pub(super) fn offer(asked: &Asked, form: &SocketForm, outlet: Arc<Outlet>) -> Gift {
-    let (pieces, line) = mpsc::channel();
+/// Announces the socket address to the requester, and starts the thread that writes the chunks.
+pub(super) fn offer(
+    handle: &RequestHandle,
+    form: &SocketSettings,
+    outlet: Arc<Outlet>,
+) -> SocketWriter {
+    let (pieces, chunks) = mpsc::channel();
     let (done, finished) = oneshot::channel();
-    let gift = Gift { buffer: form.buffer, pieces: Some(pieces), done: Some(finished) };
+    let conn = SocketWriter { buffer: form.buffer, pieces: Some(pieces), done: Some(finished) };
     let fail = |why: String| {
-        outlet.over(why.as_str().into());
-        asked.tell(StateAnswer::Refused(why.into()));
+        outlet.abort(why.as_str().into());
+        handle.respond(StateAnswer::Refused(why.into()));
     };
-    let acceptor = match asked.shared.acceptor(|| Acceptor::open(form)) {
+    let acceptor = match handle.shared.acceptor(|| Acceptor::open(form)) {
         Ok(acceptor) => acceptor,
         Err(e) => {
-            fail(format!("no socket at {}:{}: {e}", form.ip, form.port));
-            return gift;
+            fail(format!("failed to listen on {}:{}: {e}", form.ip, form.port));
+            return conn;
         }
     };
-    let (expects, comes) = mpsc::channel();
-    acceptor.lock().insert(asked.by.0, expects);
+    let (stream_tx, stream_rx) = mpsc::channel();
+    acceptor.lock().insert(handle.by.0, stream_tx);
     let begins = StateAnswer::Begins { socket: Some(acceptor.announced) };
-    let (answer, told) = (asked.answer(begins), Arc::clone(&outlet));
-    asked.shared.commands.push(Request::GiveState { answer, outlet: told });
-    let (patience, teller, writes) = (form.patience, asked.clone(), Arc::clone(&outlet));
+    let (answer, progress) = (handle.answer(begins), Arc::clone(&outlet));
+    handle.shared.commands.push(Request::ProvideState { answer, outlet: progress });
+    let (idle_timeout, responder, writer_outlet) =
+        (form.idle_timeout, handle.clone(), Arc::clone(&outlet));
     let buffer = form.buffer;
     let spawned = thread::Builder::new().name("rgroups state out".to_owned()).spawn(move || {
-        if let Err(e) = give(&comes, &line, &writes, patience, buffer) {
+        if let Err(e) = write_state(&stream_rx, &chunks, &writer_outlet, idle_timeout, buffer) {
             let why = format!("the connection failed: {e}");
-            writes.over(why.as_str().into());
-            teller.tell(StateAnswer::Refused(why.into()));
+            writer_outlet.abort(why.as_str().into());
+            responder.respond(StateAnswer::Refused(why.into()));
         }
         let _ = done.send(());
     });
     if let Err(e) = spawned {
-        fail(format!("no thread for a connection: {e}"));
+        fail(format!("failed to spawn the state transfer thread: {e}"));
     }
-    gift
+    conn
 }
 
-fn give(
-    comes: &mpsc::Receiver<TcpStream>,
-    line: &mpsc::Receiver<Bytes>,
+fn write_state(
+    stream_rx: &mpsc::Receiver<TcpStream>,
+    chunks: &mpsc::Receiver<Bytes>,
     outlet: &Outlet,
-    patience: Duration,
+    idle_timeout: Duration,
     buffer: usize,
 ) -> io::Result<()> {
-    let nobody = || io::Error::new(io::ErrorKind::TimedOut, "nobody connected");
-    let mut stream = comes.recv_timeout(patience).map_err(|_| nobody())?;
-    socket2::SockRef::from(&stream).set_send_buffer_size(buffer.max(AHEAD as usize / 4))?;
-    stream.set_write_timeout(Some(LOOK))?;
+    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the requester did not connect");
+    let mut stream = stream_rx.recv_timeout(idle_timeout).map_err(|_| timed_out())?;
+    socket2::SockRef::from(&stream).set_send_buffer_size(buffer.max(MAX_BUFFERED as usize / 4))?;
+    stream.set_write_timeout(Some(POLL_INTERVAL))?;
     let mut sent = 0u64;
-    for piece in line {
-        write_all(&mut stream, &piece, outlet, patience)?;
+    for piece in chunks {
+        write_all(&mut stream, &piece, outlet, idle_timeout)?;
         sent += piece.len() as u64;
         outlet.sent(sent);
     }
-    if outlet.why_over().is_some() {
+    if outlet.abort_reason().is_some() {
         return Ok(());
     }
     stream.shutdown(std::net::Shutdown::Write)
 }
 
-/// Writes while the reader takes something within `patience`, and somebody wants it.
+/// Writes all bytes. Fails if the peer stalls and either the transfer was aborted or the timeout
+/// has expired.
 fn write_all(
     stream: &mut TcpStream,
     mut bytes: &[u8],
     outlet: &Outlet,
-    patience: Duration,
+    idle_timeout: Duration,
 ) -> io::Result<()> {
-    let mut moved = Instant::now();
+    let mut last_progress = Instant::now();
     while !bytes.is_empty() {
         match stream.write(bytes) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(n) => {
                 bytes = bytes.get(n..).unwrap_or_default();
-                moved = Instant::now();
+                last_progress = Instant::now();
             }
-            Err(e) if is_pause(&e) => {
-                if outlet.why_over().is_some() || moved.elapsed() >= patience.max(READER) {
+            Err(e) if is_retryable(&e) => {
+                if outlet.abort_reason().is_some()
+                    || last_progress.elapsed() >= idle_timeout.max(MIN_WRITE_TIMEOUT)
+                {
                     return Err(io::Error::new(
                         io::ErrorKind::TimedOut,
-                        "the reader takes nothing",
+                        "the requester stopped reading",
                     ));
                 }
             }
@@ -245,19 +255,20 @@ fn write_all(
     Ok(())
 }
 
-/// A reader may take its time: its own stack ends the transfer when it takes nothing at all.
-const READER: Duration = Duration::from_secs(90);
+/// The minimum timeout of a stalled write. It is long because the requester's own stack ends the
+/// transfer if its application stops reading.
+const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(90);
 
-fn is_pause(e: &io::Error) -> bool {
+fn is_retryable(e: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     matches!(e.kind(), WouldBlock | TimedOut | Interrupted)
 }
 
-/// Reads the state of attempt `attempt` from `at`, on a thread of its own.
+/// Reads the state of one attempt from `at`, on a dedicated thread.
 pub(crate) fn fetch(
     shared: &Arc<Shared>,
     inflow: &Arc<Inflow>,
-    form: &SocketForm,
+    form: &SocketSettings,
     (op, attempt): (OpId, u64),
     at: SocketAddr,
 ) {
@@ -272,14 +283,14 @@ pub(crate) fn fetch(
         }
     });
     if let Err(e) = spawned {
-        fail(shared, format!("no thread for a connection: {e}"));
+        fail(shared, format!("failed to spawn the state transfer thread: {e}"));
     }
 }
 
 fn read(
     shared: &Shared,
     inflow: &Inflow,
-    form: &SocketForm,
+    form: &SocketSettings,
     attempt: u64,
     at: SocketAddr,
 ) -> io::Result<()> {
@@ -292,9 +303,9 @@ fn read(
     let mut name = bytes::BytesMut::new();
     encode_addr(Some(&WireAddress::Uuid(shared.local.0)), &mut name);
     stream.write_all(&name)?;
-    stream.set_read_timeout(Some(LOOK))?;
+    stream.set_read_timeout(Some(POLL_INTERVAL))?;
     let mut buffer = vec![0u8; form.buffer];
-    let mut moved = Instant::now();
+    let mut last_progress = Instant::now();
     loop {
         match stream.read(&mut buffer) {
             Ok(0) => {
@@ -303,17 +314,20 @@ fn read(
             }
             Ok(n) => {
                 let bytes = Bytes::copy_from_slice(buffer.get(..n).unwrap_or_default());
-                if !inflow.feed(attempt, Some(bytes), AHEAD as usize) {
+                if !inflow.feed(attempt, Some(bytes), MAX_BUFFERED as usize) {
                     return Ok(());
                 }
-                moved = Instant::now();
+                last_progress = Instant::now();
             }
-            Err(e) if is_pause(&e) => {
+            Err(e) if is_retryable(&e) => {
                 if inflow.is_over(attempt) {
                     return Ok(());
                 }
-                if moved.elapsed() >= form.patience {
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, "nothing came"));
+                if last_progress.elapsed() >= form.idle_timeout {
+                    return Err(io::Error::new(
+                        io::ErrorKind::TimedOut,
+                        "the provider stopped sending",
+                    ));
                 }
             }
             Err(e) => return Err(e),

@@ -1,25 +1,25 @@
-//! The interfaces of this host and what kind of addresses they have.
+//! Enumeration of the host's network interfaces, and address scopes.
 
 use if_addrs::IfOperStatus;
 use std::net::IpAddr;
 
-/// One address of an interface that is up.
+/// One address of a network interface that is up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NetInterface {
-    /// Its name.
+    /// The interface name, such as `eth0`.
     pub name: String,
-    /// The address.
+    /// The IP address.
     pub ip: IpAddr,
-    /// The interface's number.
+    /// The interface index, or 0 if it is unknown.
     pub index: u32,
 }
 
-/// The addresses of all interfaces that are up, in the order in which rules look at them: IPv4
-/// before IPv6, addresses that mean something beyond their link before the others.
+/// Returns the addresses of all interfaces that are up, in the order in which bind rules consider
+/// them: IPv4 before IPv6, and link-local addresses last within each version.
 #[must_use]
 pub fn interfaces() -> Vec<NetInterface> {
-    // A host that does not say what it has can still be told a literal address.
+    // If enumeration fails, a literal bind address still works.
     let listed = if_addrs::get_if_addrs().unwrap_or_default();
     let down = |s: &IfOperStatus| match s {
         IfOperStatus::Down | IfOperStatus::NotPresent | IfOperStatus::LowerLayerDown => true,
@@ -37,7 +37,7 @@ pub fn interfaces() -> Vec<NetInterface> {
     all
 }
 
-/// How far an address is meaningful, by JGroups' names.
+/// The scope of an address, with JGroups' names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     Global,
@@ -48,7 +48,7 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    /// The scope of this name; case does not matter.
+    /// Parses a scope name, ignoring case.
     pub(super) fn named(name: &str) -> Option<Scope> {
         let all = [
             ("GLOBAL", Scope::Global),
@@ -63,7 +63,7 @@ impl Scope {
         all.into_iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, s)| s)
     }
 
-    /// Whether the address is of this scope.
+    /// Returns whether `ip` belongs to this scope.
     pub(super) fn covers(self, ip: IpAddr) -> bool {
         match self {
             Scope::Global => {
@@ -71,7 +71,7 @@ impl Scope {
             }
             Scope::SiteLocal => match ip {
                 IpAddr::V4(ip) => ip.is_private(),
-                // fec0::/10 as Java means it, and its successor fc00::/7.
+                // fec0::/10, which Java considers site-local, and its successor fc00::/7.
                 IpAddr::V6(ip) => {
                     let first = ip.segments()[0];
                     first & 0xffc0 == 0xfec0 || first & 0xfe00 == 0xfc00

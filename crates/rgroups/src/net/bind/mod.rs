@@ -1,10 +1,15 @@
-//! Which of the host's addresses a member uses (JGroups `bind_addr`).
+//! Selection of the local address that a member binds to (JGroups' `bind_addr`).
 //!
-//! The attribute is a rule, or a list of rules with commas, of which the first that something
-//! matches counts: an address, the name of an interface or of a host, one of `GLOBAL`,
-//! `SITE_LOCAL`, `LINK_LOCAL`, `NON_LOOPBACK` and `LOOPBACK`, or a pattern (`match-interface:`,
-//! `match-host:`, `match-address:`), which must match the whole name. Without the attribute, the
-//! environment variable `RGROUPS_BIND_ADDR` is asked, then the default rule.
+//! The attribute is a comma-separated list of rules, and the first rule that matches wins. A rule
+//! is one of:
+//!
+//! - an IP address, an interface name or a host name;
+//! - a scope: `GLOBAL`, `SITE_LOCAL`, `LINK_LOCAL`, `NON_LOOPBACK` or `LOOPBACK`;
+//! - a regular expression after `match-interface:`, `match-host:` or `match-address:`, which must
+//!   match the whole name.
+//!
+//! If the attribute is not set, the rules come from the environment variable `RGROUPS_BIND_ADDR`,
+//! or else from [`DEFAULT_BIND_RULE`].
 
 mod interfaces;
 mod rule;
@@ -15,13 +20,13 @@ use rule::Rule;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
-/// The variable that is asked where a configuration has no `bind_addr`.
+/// The environment variable that supplies the bind rules if a configuration has no `bind_addr`.
 pub const BIND_VARIABLE: &str = "RGROUPS_BIND_ADDR";
 
-/// What is taken without any wish: the first site-local address, else loopback.
+/// The default bind rules: the first site-local address, or else loopback.
 pub const DEFAULT_BIND_RULE: &str = "SITE_LOCAL,LOOPBACK";
 
-/// A version of IP. All members of a group use the same one.
+/// An IP version. All members of a group must use the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IpVersion {
     /// IPv4.
@@ -31,7 +36,7 @@ pub enum IpVersion {
 }
 
 impl IpVersion {
-    /// The version of an address.
+    /// Returns the version of `ip`.
     #[must_use]
     pub fn of(ip: IpAddr) -> Self {
         match ip {
@@ -41,33 +46,34 @@ impl IpVersion {
     }
 }
 
-/// The address that a member binds to, and why it is this one. Shown as
-/// `eth0 192.168.5.2 (rule 2 of 4: match-interface:eth.*)`.
+/// The address that a member binds to, and the rule that selected it.
+///
+/// Displayed as `eth0 192.168.5.2 (rule 2 of 4: match-interface:eth.*)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BindChoice {
-    /// The address.
+    /// The selected address.
     pub ip: IpAddr,
-    /// The number of the interface that a link-local IPv6 address belongs to, otherwise 0.
+    /// The scope id (interface index) of a link-local IPv6 address, otherwise 0.
     pub scope: u32,
-    /// The interface that has the address, if it is listed.
+    /// The name of the interface that has the address, if any.
     pub interface: Option<String>,
-    /// The rule that found it.
+    /// The rule that matched.
     pub rule: String,
-    /// Which of how many rules that was, from 1.
+    /// The 1-based position of the rule, and the number of rules.
     pub position: (usize, usize),
-    /// Where the rules came from.
+    /// The source of the rules.
     pub origin: BindOrigin,
 }
 
-/// Where the rules for an address came from.
+/// The source of the bind rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BindOrigin {
-    /// The attribute `bind_addr`.
+    /// The `bind_addr` attribute.
     Attribute,
-    /// The variable [`BIND_VARIABLE`].
+    /// The environment variable [`BIND_VARIABLE`].
     Variable,
-    /// Nobody asked for anything: [`DEFAULT_BIND_RULE`].
+    /// [`DEFAULT_BIND_RULE`], because neither the attribute nor the variable is set.
     Default,
 }
 
@@ -87,36 +93,41 @@ impl fmt::Display for BindChoice {
     }
 }
 
-/// No address matches.
+/// The error returned when no local address matches the bind rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NoBindAddress {
-    /// What was asked for.
+    /// The comma-separated rules.
     pub asked: String,
-    /// Why each rule found nothing, where there is more to say than that nothing matched.
+    /// The reasons why individual rules failed. A rule that simply matched no address has no entry.
     pub reasons: Vec<String>,
-    /// What this host has, as "eth0 192.168.5.7".
+    /// The addresses of this host, each formatted as `eth0 192.168.5.7`.
     pub found: Vec<String>,
 }
 
-/// Finds the address. `asked` is the attribute, if it is set. With `version`, only addresses of
-/// that version match; otherwise IPv4 comes first, as members that mix versions do not hear each
-/// other.
+/// Selects the address to bind to. `bind_addr` is the value of the attribute, if it is set.
+///
+/// With `version`, only addresses of that IP version match. Otherwise IPv4 is preferred, because
+/// members that use different versions cannot communicate.
+///
+/// # Errors
+///
+/// Returns [`NoBindAddress`] if no rule matches.
 pub fn choose_bind_addr(
-    asked: Option<&str>,
+    bind_addr: Option<&str>,
     version: Option<IpVersion>,
 ) -> Result<BindChoice, NoBindAddress> {
     let from_env = || std::env::var(BIND_VARIABLE).ok().filter(|v| !v.trim().is_empty());
-    let (rules, origin) = match (asked, from_env()) {
+    let (rules, origin) = match (bind_addr, from_env()) {
         (Some(rules), _) => (rules.to_owned(), BindOrigin::Attribute),
         (None, Some(rules)) => (rules, BindOrigin::Variable),
         (None, None) => (DEFAULT_BIND_RULE.to_owned(), BindOrigin::Default),
     };
-    // A literal needs no list of interfaces: it may not even be listed.
+    // The list may be incomplete; a single literal address is accepted even if it is not listed.
     let all = interfaces();
     let has_v4 = all.iter().any(|i| i.ip.is_ipv4());
     let version = match origin {
-        // The default multicast group is one of IPv4.
+        // The default multicast group is an IPv4 address.
         BindOrigin::Default if has_v4 => Some(version.unwrap_or(IpVersion::V4)),
         BindOrigin::Default | BindOrigin::Attribute | BindOrigin::Variable => version,
     };
@@ -134,11 +145,11 @@ fn choose_among(
     let mut reasons = Vec::new();
     for (i, text) in list.iter().enumerate() {
         match Rule::parse(text).and_then(|rule| rule.find(all, version, alone)) {
-            Ok(place) => {
-                let has = |n: &&NetInterface| n.ip == place.ip;
+            Ok(local_ip) => {
+                let has = |n: &&NetInterface| n.ip == local_ip.ip;
                 return Ok(BindChoice {
-                    ip: place.ip,
-                    scope: place.scope,
+                    ip: local_ip.ip,
+                    scope: local_ip.scope,
                     interface: all.iter().find(has).map(|n| n.name.clone()),
                     rule: (*text).to_owned(),
                     position: (i + 1, list.len()),
@@ -156,28 +167,28 @@ fn choose_among(
     })
 }
 
-/// An address of this host, without a port.
+/// A local IP address with its IPv6 scope id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct LocalIp {
     pub(crate) ip: IpAddr,
-    /// The interface's number, where the address alone does not name one.
+    /// The interface index if the address is link-local IPv6, otherwise 0.
     pub(crate) scope: u32,
 }
 
-impl From<IpAddr> for Place {
+impl From<IpAddr> for LocalIp {
     fn from(ip: IpAddr) -> Self {
-        Place { ip, scope: 0 }
+        LocalIp { ip, scope: 0 }
     }
 }
 
-impl From<&BindChoice> for Place {
+impl From<&BindChoice> for LocalIp {
     fn from(c: &BindChoice) -> Self {
-        Place { ip: c.ip, scope: c.scope }
+        LocalIp { ip: c.ip, scope: c.scope }
     }
 }
 
-impl Place {
-    /// With a port.
+impl LocalIp {
+    /// Returns the socket address with `port`.
     pub(crate) fn at(self, port: u16) -> SocketAddr {
         match self.ip {
             IpAddr::V4(_) => SocketAddr::new(self.ip, port),
@@ -185,8 +196,10 @@ impl Place {
         }
     }
 
-    /// Where a datagram or a call to `peer` goes. A peer's link-local address comes with the
-    /// number that the interface has on the peer's host; here it means the link that we are on.
+    /// Returns the destination address for a datagram or connection to `peer`.
+    ///
+    /// A peer advertises a link-local address with the scope id of its own host, which must be
+    /// replaced by the local one.
     pub(crate) fn reach(self, peer: SocketAddr) -> SocketAddr {
         match peer {
             SocketAddr::V6(p) if needs_scope(p.ip()) && self.scope != 0 => {
@@ -196,7 +209,7 @@ impl Place {
         }
     }
 
-    /// The number of the interface that has this address, 0 if it is not listed.
+    /// Returns the index of the interface that has this address, or 0 if there is none.
     pub(crate) fn interface(self) -> u32 {
         if self.scope != 0 {
             return self.scope;
@@ -205,7 +218,7 @@ impl Place {
     }
 }
 
-/// fe80::/10 and multicast of link scope.
+/// Returns whether `ip` is in fe80::/10 or is a link-local multicast address.
 fn needs_scope(ip: &std::net::Ipv6Addr) -> bool {
     let first = ip.segments()[0];
     first & 0xffc0 == 0xfe80 || first & 0xff0f == 0xff02

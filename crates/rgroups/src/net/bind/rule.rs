@@ -1,33 +1,33 @@
-//! One rule for an address.
+//! Parsing and evaluation of a single bind rule.
 
 use super::interfaces::{NetInterface, Scope};
-use super::{IpVersion, Place};
+use super::{IpVersion, LocalIp};
 use regex_lite::Regex;
 use std::net::{IpAddr, ToSocketAddrs};
 
-/// What an address must be.
+/// A rule that selects a local address.
 #[derive(Debug)]
 pub(super) enum Rule {
-    /// Exactly this one; an IPv6 address may name its interface, as in `fe80::1%eth0`.
+    /// A literal address. An IPv6 address may name its interface, as in `fe80::1%eth0`.
     Literal(IpAddr, Option<String>),
-    /// The first of this scope.
+    /// The first address of this scope.
     Scope(Scope),
-    /// One of an interface whose name matches.
+    /// An address of an interface whose name matches.
     Interface(Regex),
-    /// One whose host name matches.
+    /// An address whose host name matches.
     Host(Regex),
-    /// One that matches as text.
+    /// An address whose text form matches.
     Address(Regex),
-    /// One of the interface, or of the host, of this name.
+    /// An address of the interface or host with this name.
     Name(String),
 }
 
-/// Why a rule finds nothing, if there is more to say than that nothing matches.
-type Nothing = Option<String>;
+/// The reason why a rule failed, or `None` if it simply matched no address.
+type NoMatch = Option<String>;
 
 impl Rule {
-    /// Reads a rule.
-    pub(super) fn parse(text: &str) -> Result<Rule, Nothing> {
+    /// Parses a rule.
+    pub(super) fn parse(text: &str) -> Result<Rule, NoMatch> {
         if let Some(scope) = Scope::named(text) {
             return Ok(Rule::Scope(scope));
         }
@@ -40,12 +40,12 @@ impl Rule {
         }
         if let Some(class) = text.strip_prefix("custom:") {
             return Err(Some(format!(
-                "the Java class {class} cannot be run here; use one of the other rules"
+                "the Java class {class} cannot be loaded by rgroups; use another rule"
             )));
         }
         let pattern = |p: &str| {
-            // As in JGroups, a pattern matches the whole name.
-            Regex::new(&format!("^(?:{p})$")).map_err(|e| Some(format!("not a pattern: {e}")))
+            // As in JGroups, a pattern must match the whole name.
+            Regex::new(&format!("^(?:{p})$")).map_err(|e| Some(format!("invalid regex: {e}")))
         };
         match text.split_once(':') {
             Some(("match-interface", p)) => Ok(Rule::Interface(pattern(p)?)),
@@ -58,18 +58,20 @@ impl Rule {
         }
     }
 
-    /// The first address that matches. `alone`: there is no other rule, so that a literal address
-    /// is taken as it is; in a list it must be one that this host has.
+    /// Returns the first matching address.
+    ///
+    /// If this is the only rule (`alone`), a literal address is accepted unchecked. In a list, it
+    /// must be an address of this host.
     pub(super) fn find(
         &self,
         all: &[NetInterface],
         version: Option<IpVersion>,
         alone: bool,
-    ) -> Result<Place, Nothing> {
+    ) -> Result<LocalIp, NoMatch> {
         let wanted = |ip: IpAddr| version.is_none_or(|v| v == IpVersion::of(ip));
         let first = |matches: &dyn Fn(&NetInterface) -> bool| {
             let found = all.iter().filter(|i| wanted(i.ip)).find(|i| matches(i));
-            found.map(place).ok_or(None)
+            found.map(local_ip).ok_or(None)
         };
         match self {
             Rule::Literal(ip, zone) => {
@@ -78,38 +80,38 @@ impl Rule {
                         && zone.as_ref().is_none_or(|z| i.name == *z || i.index.to_string() == *z)
                 });
                 match listed {
-                    Some(i) => Ok(place(i)),
+                    Some(i) => Ok(local_ip(i)),
                     None if alone || ip.is_loopback() => Ok((*ip).into()),
-                    None => Err(Some("no interface has it".into())),
+                    None => Err(Some("no local interface has this address".into())),
                 }
             }
             Rule::Scope(scope) => first(&|i| scope.covers(i.ip)),
             Rule::Interface(pattern) => first(&|i| pattern.is_match(&i.name)),
             Rule::Address(pattern) => first(&|i| pattern.is_match(&i.ip.to_string())),
             Rule::Host(pattern) => first(&|i| {
-                // An address without a name is known by itself, as in Java.
+                // As in Java, an address without a host name is matched by its text form.
                 let name = dns_lookup::lookup_addr(&i.ip).unwrap_or_else(|_| i.ip.to_string());
                 pattern.is_match(&name)
             }),
-            Rule::Name(name) => first(&|i| i.name == *name).or_else(|_: Nothing| {
+            Rule::Name(name) => first(&|i| i.name == *name).or_else(|_: NoMatch| {
                 let known = match (name.as_str(), 0).to_socket_addrs() {
                     Ok(list) => list.map(|a| a.ip()).filter(|ip| wanted(*ip)).collect(),
                     Err(_) => Vec::new(),
                 };
-                let ours = known.iter().find_map(|ip| all.iter().find(|i| i.ip == *ip));
-                match (ours, known.first()) {
-                    (Some(i), _) => Ok(place(i)),
+                let local = known.iter().find_map(|ip| all.iter().find(|i| i.ip == *ip));
+                match (local, known.first()) {
+                    (Some(i), _) => Ok(local_ip(i)),
                     (None, Some(ip)) if alone || ip.is_loopback() => Ok((*ip).into()),
-                    (None, Some(ip)) => Err(Some(format!("it is {ip}, which no interface has"))),
-                    (None, None) => Err(Some("no interface and no host has this name".into())),
+                    (None, Some(ip)) => Err(Some(format!("resolves to non-local address {ip}"))),
+                    (None, None) => Err(Some("unknown interface or host name".into())),
                 }
             }),
         }
     }
 }
 
-fn place(i: &NetInterface) -> Place {
-    Place {
+fn local_ip(i: &NetInterface) -> LocalIp {
+    LocalIp {
         ip: i.ip,
         scope: if Scope::LinkLocal.covers(i.ip) && i.ip.is_ipv6() { i.index } else { 0 },
     }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// A host with two cards.
+/// Returns the interfaces of a host with two network cards.
 fn host() -> Vec<NetInterface> {
     let at = |name: &str, index, ip: &str| NetInterface {
         name: name.into(),
@@ -32,7 +32,7 @@ fn ip6(rules: &str) -> String {
 }
 
 #[test]
-fn scopes_are_those_of_jgroups() {
+fn address_scopes_match_jgroups() {
     assert_eq!(ip("LOOPBACK"), "127.0.0.1");
     assert_eq!(ip("site_local"), "192.168.5.7");
     assert_eq!(ip("GLOBAL"), "203.0.113.7");
@@ -54,14 +54,14 @@ fn patterns_match_whole_names() {
 }
 
 #[test]
-fn names_of_interfaces_and_hosts_are_known() {
+fn interface_and_host_names_resolve() {
     assert_eq!(ip("eth1"), "203.0.113.7");
     assert_eq!(ip("localhost"), "127.0.0.1");
-    assert!(ip("no-such-name.invalid").contains("no interface and no host has this name"));
+    assert!(ip("no-such-name.invalid").contains("unknown interface or host name"));
 }
 
 #[test]
-fn a_host_name_is_looked_up_for_every_address() {
+fn match_host_uses_reverse_lookup() {
     let name = dns_lookup::lookup_addr(&IpAddr::from([127, 0, 0, 1]));
     let name = name.unwrap_or_else(|_| "127.0.0.1".into());
     let pattern = format!("match-host:{}", regex_lite::escape(&name));
@@ -69,46 +69,46 @@ fn a_host_name_is_looked_up_for_every_address() {
 }
 
 #[test]
-fn a_literal_is_taken_as_it_is_but_in_a_list_only_if_the_host_has_it() {
+fn literal_in_rule_list_must_be_local() {
     assert_eq!(ip("198.51.100.1"), "198.51.100.1");
     assert_eq!(ip("198.51.100.1,203.0.113.7"), "203.0.113.7");
     assert_eq!(ip("127.0.0.9"), "127.0.0.9");
 }
 
 #[test]
-fn a_link_local_address_comes_with_its_interface() {
+fn link_local_address_has_scope_id() {
     let c = choose("fe80::7%eth0", None).expect("listed");
     assert_eq!((c.ip.to_string().as_str(), c.scope), ("fe80::7", 2));
     assert_eq!(choose("fe80::7", None).expect("listed").scope, 2);
     assert_eq!(choose("2001:db8::7", None).expect("listed").scope, 0);
     let peer = "[fe80::9%5]:7800".parse().expect("an address");
-    assert_eq!(Place::from(&c).reach(peer).to_string(), "[fe80::9%2]:7800");
+    assert_eq!(LocalIp::from(&c).reach(peer).to_string(), "[fe80::9%2]:7800");
     let global = "[2001:db8::9]:7800".parse().expect("an address");
-    assert_eq!(Place::from(&c).reach(global), global);
+    assert_eq!(LocalIp::from(&c).reach(global), global);
 }
 
 #[test]
-fn the_reason_names_the_rule() {
+fn bind_choice_displays_matching_rule() {
     let c = choose("match-interface:wlan.*, 10.0.0.1, match-interface:eth0 ,LOOPBACK", None);
     let text = c.expect("the third matches").to_string();
     assert_eq!(text, "eth0 192.168.5.7 (rule 3 of 4: match-interface:eth0)");
 }
 
 #[test]
-fn what_matches_nothing_says_why_and_what_there_is() {
+fn bind_error_lists_reasons_and_addresses() {
     let e = choose("custom:com.acme.Finder,match-address:[,match-colour:red,10.0.0.1", None)
         .expect_err("nothing matches");
     let [custom, pattern, unknown, literal] = e.reasons.as_slice() else { panic!("{e:?}") };
     assert!(custom.starts_with("custom:com.acme.Finder: the Java class"), "{custom}");
-    assert!(pattern.starts_with("match-address:[: not a pattern"), "{pattern}");
+    assert!(pattern.starts_with("match-address:[: invalid regex"), "{pattern}");
     assert!(unknown.contains("unknown rule \"match-colour\""), "{unknown}");
-    assert_eq!(literal, "10.0.0.1: no interface has it");
+    assert_eq!(literal, "10.0.0.1: no local interface has this address");
     assert!(e.found.contains(&"eth0 192.168.5.7".to_owned()), "{e:?}");
 }
 
 #[test]
 fn this_host_has_a_loopback_address() {
-    let c = choose_bind_addr(Some("LOOPBACK"), None).expect("there is one");
+    let c = choose_bind_addr(Some("LOOPBACK"), None).expect("a loopback address");
     assert!(c.ip.is_loopback() && c.interface.is_some(), "{c:?}");
     assert!(!interfaces().is_empty());
 }

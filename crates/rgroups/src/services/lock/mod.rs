@@ -1,4 +1,4 @@
-//! Locks and semaphores that all members of a group share.
+//! Distributed locks and semaphores.
 
 mod holds;
 
@@ -14,8 +14,10 @@ use rgroups_core::{OpId, SendRefusal, ServiceRequest};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A lock that one member of a group has at a time. It needs LOCK in the stack of every member that
-/// uses it: `config.on_top("LOCK")`. Guarantees, and what a split does to them: docs/guide/locks.md.
+/// A distributed lock that at most one member holds at a time. Created by [`Channel::lock`].
+///
+/// Every member that uses it needs LOCK in its stack: `config.on_top("LOCK")`. See
+/// `docs/guide/locks.md` for the guarantees and the behaviour during a partition.
 ///
 /// ```
 /// use rgroups::{Channel, Config};
@@ -24,7 +26,7 @@ use tokio::sync::watch;
 /// let config = Config::in_process().on_top("LOCK")?;
 /// let (ch, _events) = Channel::builder(config).connect("depot").await?;
 /// let guard = ch.lock("printer").lock().await?;
-/// println!("ours, with token {}", guard.token());
+/// println!("acquired with fencing token {}", guard.token());
 /// guard.unlock().await?;
 /// # ch.close().await?;
 /// # Ok(()) }) }
@@ -35,67 +37,69 @@ pub struct Lock {
     name: LockName,
 }
 
-/// So many permits that all members of a group share: at most as many are had at a time. Otherwise as
-/// [`Lock`]; the names of locks and semaphores have nothing to do with each other.
+/// A distributed semaphore with a fixed number of permits. Created by [`Channel::semaphore`].
+///
+/// It behaves like a [`Lock`] that has up to that many holders. Locks and semaphores have separate
+/// namespaces.
 #[derive(Clone, Debug)]
 pub struct Semaphore(Lock);
 
-/// A lock, or a permit, that is had. Dropping it gives it back, without waiting for that.
+/// A held lock or semaphore permit. Dropping the guard releases it without waiting for
+/// confirmation.
 #[derive(Debug)]
-#[must_use = "what is dropped is given back"]
+#[must_use = "the lock is released when the guard is dropped"]
 pub struct LockGuard {
     hold: Hold,
     token: u64,
     lost: watch::Receiver<Option<CoreLoss>>,
 }
 
-/// Who has a lock, or permits of a semaphore: what the member that keeps the locks knew when it
-/// answered. It may be somebody else by now.
+/// The state of a lock or semaphore when the lock server responded. It may have changed since.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockStatus {
-    /// Those who have it, who had it first in front; of a lock one at most, of a semaphore the first
-    /// 1,000.
+    /// The holders, oldest first. A lock has at most one. For a semaphore, the first 1,000 are
+    /// listed.
     pub holders: Vec<LockHolder>,
-    /// How many have it.
+    /// The number of holders.
     pub held: usize,
-    /// How many requests wait for it.
+    /// The number of waiting requests.
     pub waiting: usize,
 }
 
-/// Somebody who has a lock or a permit.
+/// A holder of a lock or permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockHolder {
-    /// Who.
+    /// The holding member.
     pub member: Address,
-    /// The token with which it was granted.
+    /// The fencing token of the grant.
     pub token: u64,
-    /// For how long the member that keeps the locks has known.
+    /// How long the current lock server has known about the grant.
     pub known_for: Duration,
-    /// Another one granted it, which is gone: it has been had for longer than that.
+    /// Whether a previous lock server made the grant. If so, it is older than `known_for`.
     pub inherited: bool,
 }
 
-/// Why a lock is not had any more that was not given back.
+/// The reason why a lock was lost before it was released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockLoss {
-    /// This member's view is not, or may not be, the primary one (PRIMARY).
-    #[error("the view may not be the primary one any more")]
+    /// This member's view is not primary, or is no longer known to be (PRIMARY).
+    #[error("the view may no longer be primary")]
     NotPrimary,
-    /// A merge brought this member's part of the group under a larger one.
-    #[error("the group was split, and the other part keeps its locks")]
+    /// This member's partition merged into a larger one, whose locks take precedence.
+    #[error("partitions merged, and the locks of the other partition take precedence")]
     Merged,
-    /// Somebody else has it.
-    #[error("somebody else has it")]
+    /// The lock was granted to another holder.
+    #[error("the lock was granted to another holder")]
     Taken,
     /// The channel is closed.
     #[error("the channel is closed")]
     Closed,
 }
 
-/// Why a lock is not had, or was not given back.
+/// An error from acquiring, releasing or querying a lock or semaphore.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
@@ -105,50 +109,52 @@ pub enum LockError {
     /// The channel is closed.
     #[error("the channel is closed")]
     Closed,
-    /// This member's view is not the primary one.
-    #[error("the view is not the primary one")]
+    /// This member's view is not primary.
+    #[error("lock request was refused: the view is not primary")]
     NotPrimary,
-    /// Somebody has it, and it was not to be waited for.
-    #[error("somebody else has it")]
+    /// The lock is held, and the request had a timeout of zero.
+    #[error("failed to acquire the lock: it is already held")]
     Taken,
-    /// It was not to be had in time.
-    #[error("it could not be had in time")]
+    /// The lock was not acquired before the timeout.
+    #[error("timed out acquiring the lock")]
     Timeout,
-    /// Nobody said in time who has it.
-    #[error("the member that keeps the locks did not say in time who has it")]
+    /// The lock server did not respond to a status request in time.
+    #[error("timed out waiting for the lock status")]
     NoAnswer,
-    /// Another member uses the semaphore with this number of permits.
-    #[error("the semaphore has {permits} permits")]
+    /// Another member uses the semaphore with a different number of permits.
+    #[error("permit count mismatch: the semaphore has {permits} permits")]
     OtherPermits {
-        /// So many.
+        /// The number of permits that the semaphore has.
         permits: u32,
     },
-    /// This member holds and waits for as much as it may (`LOCK.max_requests`).
-    #[error("this member holds and waits for {limit} locks, and may no more")]
+    /// This member has reached its limit of held and pending requests (`LOCK.max_requests`).
+    #[error("too many held or pending lock requests (limit {limit})")]
     TooMany {
-        /// The limit.
+        /// The maximum number of requests.
         limit: u64,
     },
-    /// The name is too long.
-    #[error("the name is longer than {limit} bytes")]
+    /// The lock name is too long.
+    #[error("the lock name is longer than {limit} bytes")]
     NameTooLong {
-        /// The limit.
+        /// The maximum length in bytes.
         limit: u64,
     },
-    /// It was lost before it was given back.
-    #[error("it was lost before")]
+    /// The lock was lost before it was released.
+    #[error("the lock was lost before it was released")]
     Lost,
 }
 
 impl Channel {
-    /// A lock that all members share, which needs LOCK in the stack. Nothing is sent before it is used.
+    /// Returns a handle to the lock called `name`, which requires LOCK in the stack. Nothing is
+    /// sent until the first operation.
     #[must_use]
     pub fn lock(&self, name: &str) -> Lock {
         Lock::new(self.clone(), name)
     }
 
-    /// So many permits (at least 1) that all members share; otherwise as [`Channel::lock`]. All members
-    /// say the same number.
+    /// Returns a handle to the semaphore called `name`, like [`Channel::lock`].
+    ///
+    /// All members must pass the same number of permits. A value of 0 is treated as 1.
     #[must_use]
     pub fn semaphore(&self, name: &str, permits: u32) -> Semaphore {
         Semaphore::new(self.clone(), name, permits)
@@ -179,36 +185,53 @@ impl Lock {
         Self { channel, name: LockName { name: name.to_owned(), permits: None } }
     }
 
-    /// Its name.
+    /// Returns the lock's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name.name
     }
 
-    /// Waits until it is had; who asked first has it first. Every call is a request of its own: a
-    /// member that has it and asks again waits for itself.
+    /// Waits until the lock is acquired. Requests are granted in FIFO order.
+    ///
+    /// The lock is not reentrant: if a member requests a lock that it holds, the request waits for
+    /// that member to release it.
+    ///
+    /// # Errors
+    /// Returns a [`LockError`] if the stack has no LOCK, the view is not primary, a limit is
+    /// exceeded, or the channel is closed.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the request; what was granted meanwhile is given back.
+    /// This method is cancel safe. Dropping the future withdraws the request and releases the lock
+    /// if it was granted in the meantime.
     pub async fn lock(&self) -> Result<LockGuard, LockError> {
         self.acquire(None).await
     }
 
-    /// The same, for so long at most. With [`Duration::ZERO`] it is had if nobody has it and nobody
-    /// waits for it, and the error is [`LockError::Taken`] otherwise; asking takes a round trip.
+    /// Like [`Lock::lock`], but waits for at most `within`.
+    ///
+    /// With [`Duration::ZERO`], the lock is acquired only if it has no holder and no waiting
+    /// request. This still takes a round trip to the lock server.
+    ///
+    /// # Errors
+    /// Returns [`LockError::Timeout`] if the timeout expires, or [`LockError::Taken`] if the
+    /// timeout is zero and the lock is unavailable. The errors of [`Lock::lock`] also apply.
     ///
     /// # Cancel safety
-    /// As [`Lock::lock`].
+    /// This method is cancel safe, like [`Lock::lock`].
     pub async fn try_lock(&self, within: Duration) -> Result<LockGuard, LockError> {
         self.acquire(Some(within)).await
     }
 
-    /// Asks the member that keeps the locks who has it, and waits for the answer for so long. The
-    /// answer is for people and logs: it is old when it comes, so decide nothing by it that the lock
-    /// protects.
+    /// Queries the lock server for the current holder, waiting for at most `within`.
+    ///
+    /// The result may be stale when it arrives. Use it for display and logging, never to decide on
+    /// access to the protected resource.
+    ///
+    /// # Errors
+    /// Returns [`LockError::NoAnswer`] if the lock server does not respond in time.
     ///
     /// # Cancel safety
-    /// Safe: nothing changes.
+    /// This method is cancel safe. It has no side effects.
     pub async fn status(&self, within: Duration) -> Result<LockStatus, LockError> {
         let op = self.channel.shared().commands.next_op();
         let request = GetStatus { name: self.name.clone() };
@@ -220,7 +243,7 @@ impl Lock {
         let op = shared.commands.next_op();
         let lost = shared.services.get_or_default::<Holds>().watch(op);
         // From here on a grant is released, even if this future is dropped.
-        let hold = Hold { channel: self.channel.clone(), op, given_back: false };
+        let hold = Hold { channel: self.channel.clone(), op, released: false };
         let request = Acquire { name: self.name.clone(), wait: timeout != Some(Duration::ZERO) };
         let token = flatten(self.channel.perform(op, request, timeout).await)?;
         Ok(LockGuard { hold, token, lost })
@@ -233,80 +256,87 @@ impl Semaphore {
         Self(Lock { channel, name })
     }
 
-    /// Its name.
+    /// Returns the semaphore's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.0.name()
     }
 
-    /// Waits for a permit, as [`Lock::lock`].
+    /// Waits for a permit. See [`Lock::lock`] for errors and cancel safety.
     pub async fn acquire(&self) -> Result<LockGuard, LockError> {
         self.0.lock().await
     }
 
-    /// The same, for so long at most, as [`Lock::try_lock`].
+    /// Waits for a permit for at most `within`. See [`Lock::try_lock`] for errors and cancel
+    /// safety.
     pub async fn try_acquire(&self, within: Duration) -> Result<LockGuard, LockError> {
         self.0.try_lock(within).await
     }
 
-    /// Who has permits, as [`Lock::status`].
+    /// Queries the lock server for the permit holders. See [`Lock::status`].
     pub async fn status(&self, within: Duration) -> Result<LockStatus, LockError> {
         self.0.status(within).await
     }
 }
 
 impl LockGuard {
-    /// Grows with every grant of this lock. Hand it to whatever the lock protects, and let that refuse
-    /// lower ones than it has seen: then a member that stood still and does not know yet that it has
-    /// lost the lock does no harm.
+    /// Returns the fencing token, which increases with every grant of this lock.
+    ///
+    /// Pass the token to the protected resource, and make the resource reject any token lower than
+    /// the highest that it has seen. This stops a paused member that has lost the lock without
+    /// noticing.
     #[must_use]
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// Whether it is lost, and why.
+    /// Returns the reason if the lock has been lost.
     #[must_use]
     pub fn is_lost(&self) -> Option<LockLoss> {
         let why = *self.lost.borrow();
         why.map(LockLoss::from)
     }
 
-    /// Waits until it is lost: what was done under it from then on may not be alone.
+    /// Waits until the lock is lost. From then on, another member may hold it.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// This method is cancel safe.
     pub async fn lost(&self) -> LockLoss {
         let mut lost = self.lost.clone();
         let why = lost.wait_for(Option::is_some).await.ok().and_then(|why| *why);
         why.map_or(LockLoss::Closed, LockLoss::from)
     }
 
-    /// Gives it back, and waits until the member that keeps the locks knows.
+    /// Releases the lock and waits for the lock server to confirm.
+    ///
+    /// # Errors
+    /// Returns [`LockError::Lost`] if the lock had already been lost, and [`LockError::Closed`] if
+    /// the channel is closed.
     ///
     /// # Cancel safety
-    /// Dropping the future gives it back all the same.
+    /// Dropping the future still releases the lock.
     pub async fn unlock(mut self) -> Result<(), LockError> {
         if self.is_lost().is_some() {
             return Err(LockError::Lost);
         }
-        self.hold.given_back = true;
+        self.hold.released = true;
         let channel = &self.hold.channel;
         let op = channel.shared().commands.next_op();
         flatten(channel.perform(op, Release { hold: self.hold.op }, None).await)
     }
 }
 
-/// What is asked for, and given back when nobody wants it any more.
+/// A requested or granted lock. Dropping it withdraws the request or releases the lock.
 #[derive(Debug)]
 struct Hold {
     channel: Channel,
     op: OpId,
-    given_back: bool,
+    released: bool,
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        if !self.given_back {
+        if !self.released {
             let release = Release { hold: self.op }.detached();
             self.channel.shared().commands.push(Request::Command(release));
         }
@@ -351,7 +381,7 @@ fn failure(f: LockFailure) -> LockError {
         LockFailure::TooMany { limit } => LockError::TooMany { limit },
         LockFailure::NameTooLong { limit } => LockError::NameTooLong { limit },
         LockFailure::NotHeld => LockError::Lost,
-        // Calls are withdrawn only where nobody waits any more.
+        // An operation is withdrawn only when its caller has stopped waiting.
         _ => LockError::Closed,
     }
 }

@@ -1,58 +1,65 @@
-//! What goes wrong with maps.
+//! Errors of replicated maps.
 
 use crate::services::rpc::RpcError;
 use crate::types::error::Diagnose;
 use crate::{Address, ConnectError};
 
-/// Why a map could not be opened, read or changed.
+/// An error from opening, reading or changing a map.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MapError {
-    /// The stack has no SEQUENCER: copies could differ.
-    #[error("the stack has no SEQUENCER, without which the copies of a map may differ")]
+    /// The stack has no SEQUENCER, so replicas could diverge.
+    #[error("failed to open the map: the stack has no SEQUENCER, so replicas could diverge")]
     NoTotalOrder,
-    /// The group could not be joined, or the state not be had.
+    /// Joining the cluster or fetching the state failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The state of the other members is no map of values.
-    #[error("cannot take over the map of the others: {why}")]
+    /// The fetched state is not a map of supported values.
+    #[error("failed to load the fetched map state: {why}")]
     State {
-        /// What is wrong with it.
+        /// The reason why the state is invalid.
         why: String,
     },
-    /// This key or value has no place in a map. Nothing was done.
-    #[error("cannot {what}: {why}")]
+    /// The key or value cannot be stored, or the map is named and the view contains a JGroups
+    /// member. The operation had no effect.
+    #[error("map operation {what} failed: {why}")]
     Unusable {
-        /// What was to be done.
+        /// The name of the operation.
         what: &'static str,
-        /// Why not.
+        /// The reason for the rejection.
         why: String,
     },
-    /// The value is not of the type of this map: another program put it there.
-    #[error("the entry has another type: {why}")]
+    /// A stored entry does not have this map's types, because another program wrote it.
+    #[error("map entry has an unexpected type: {why}")]
     Type {
-        /// What it is.
+        /// The decoding error.
         why: String,
     },
-    /// This member did not carry the change out. What else the error says decides whether it may do so
-    /// later: with [`RpcError::Timeout`] and `sent` it is on its way to all.
-    #[error("not changed here: {0}")]
+    /// This member did not apply the change. It may still do so, depending on the inner error:
+    /// after [`RpcError::Timeout`] with `sent`, the change is in flight to all members.
+    #[error("map change was not applied locally: {0}")]
     Call(#[from] RpcError),
-    /// Changed here, and on its way to these members, which have not said that they did it too.
-    #[error("changed here, but not known to be everywhere: {}", listed(.missing))]
+    /// This member applied the change, but other members have not confirmed it. The change is still
+    /// in flight to them.
+    #[error("map change was applied locally but not confirmed by all members: {}", listed(.missing))]
     NotEverywhere {
-        /// Who, and why not.
+        /// The members that have not confirmed, each with its error.
         missing: Vec<(Address, RpcError)>,
     },
-    /// After a change of the view the copies were not compared, or fetched, in time. Nothing was done.
-    #[error("the copies of the map are not in step (waiting for {}); nothing was done", .waiting_for.join(", "))]
+    /// The replicas were not compared or fetched in time after a view change. The operation had no
+    /// effect.
+    #[error("map change was not applied: replicas are not in sync (waiting for {})", .waiting_for.join(", "))]
     NotInStep {
-        /// The names of those who have not said what they have, or not given it.
+        /// The names of the members that have not reported or provided their replica.
         waiting_for: Vec<String>,
     },
-    /// The view changed while the change was on its way, and this member was cut off or had to give up its
-    /// copy. The change is in the map that goes on, once, or not at all.
-    #[error("the view changed meanwhile: it is not known whether the change lasts")]
+    /// The view changed while the change was in flight, and this member was partitioned away or had
+    /// to replace its replica. The surviving replica has applied the change either once or not at
+    /// all.
+    #[error(
+        "the outcome of the map change is unknown: the view changed while it was in \
+                 flight"
+    )]
     Uncertain,
 }
 

@@ -1,4 +1,4 @@
-//! What happens to a map.
+//! Change notifications of a map.
 
 use super::Item;
 use crate::{Address, ObjectValue};
@@ -7,80 +7,84 @@ use std::marker::PhantomData;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-/// Something that happened to a map, seen at one member.
+/// An event of the local replica of a map.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum MapEvent<K, V> {
-    /// A key has another value.
+    /// A key was inserted or updated.
     Set {
         /// The key.
         key: K,
-        /// Its value now.
+        /// The new value.
         value: V,
-        /// Its value before.
+        /// The previous value, if there was one.
         before: Option<V>,
     },
-    /// A key is gone.
+    /// A key was removed.
     Removed {
         /// The key.
         key: K,
-        /// Its value before.
+        /// The removed value.
         before: V,
     },
-    /// Parts of the group came together, or this copy was found to differ after a view, and one copy goes on.
+    /// Partitions merged, or this replica was found to differ after a view change. One replica was
+    /// chosen to survive.
     Merged {
-        /// Whose.
+        /// The members whose replica survives.
         survivors: Vec<Address>,
-        /// What this member had and has no more; empty where it is one of the survivors.
+        /// The local entries that were overwritten. Empty if this member is one of the survivors.
         lost: Vec<LostEntry<K, V>>,
     },
-    /// The copies of these members may differ from this one from now on.
+    /// The replicas of some members may differ from the local replica from now on.
     Diverged {
-        /// Whose.
+        /// The affected members.
         members: Vec<Address>,
-        /// Why.
+        /// A human-readable reason.
         why: String,
     },
-    /// So many events were not read in time, and are gone. The map itself has all of it.
+    /// The reader lagged, and this many events were dropped. The replica still contains every
+    /// change.
     Missed(u64),
-    /// An entry is of other types than this map: another program uses it too.
+    /// An entry does not have this map's types, because another program also uses the map.
     Foreign {
-        /// What it is.
+        /// The decoding error.
         why: String,
     },
 }
 
-/// An entry that another one took the place of in a merge.
+/// An entry that a merge overwrote.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LostEntry<K, V> {
     /// The key.
     pub key: K,
-    /// The value that this member had; `None`: it did not have the key.
+    /// The local value before the merge, or `None` if the key was absent.
     pub ours: Option<V>,
-    /// The value that it has now; `None`: the key is gone.
+    /// The value after the merge, or `None` if the key is absent.
     pub theirs: Option<V>,
 }
 
-pub(super) type Raw = MapEvent<ObjectValue, ObjectValue>;
+pub(super) type RawEvent = MapEvent<ObjectValue, ObjectValue>;
 
-/// The events of a map from some moment on ([`Map::changes`](super::Map::changes)).
+/// A subscription to the events of a map. Created by [`Map::changes`](super::Map::changes).
 #[derive(Debug)]
 pub struct Changes<K, V> {
-    events: broadcast::Receiver<Raw>,
+    events: broadcast::Receiver<RawEvent>,
     namespace: Namespace,
     types: PhantomData<fn() -> (K, V)>,
 }
 
 impl<K: Item, V: Item> Changes<K, V> {
-    pub(super) fn new(events: broadcast::Receiver<Raw>, namespace: Namespace) -> Self {
+    pub(super) fn new(events: broadcast::Receiver<RawEvent>, namespace: Namespace) -> Self {
         Self { events, namespace, types: PhantomData }
     }
 
-    /// The next one; `None`: the map is closed. 4,096 wait for a reader; if it is further behind, the oldest
-    /// are gone, and [`MapEvent::Missed`] says how many.
+    /// Waits for the next event. Returns `None` once the map is closed.
+    ///
+    /// Up to 4,096 events are buffered. If the reader lags further, the oldest are dropped and
+    /// [`MapEvent::Missed`] reports how many.
     ///
     /// # Cancel safety
-    /// Safe: nothing is lost.
+    /// This method is cancel safe. No event is lost.
     pub async fn next(&mut self) -> Option<MapEvent<K, V>> {
         loop {
             let raw = match self.events.recv().await {
@@ -95,7 +99,7 @@ impl<K: Item, V: Item> Changes<K, V> {
     }
 
     /// Reduces an event of the replica to the part that concerns this map.
-    fn select(&self, raw: Raw) -> Option<Raw> {
+    fn select(&self, raw: RawEvent) -> Option<RawEvent> {
         let load =
             |key: ObjectValue| self.namespace.load(key.into_value()).map(ObjectValue::from_value);
         Some(match raw {
@@ -116,7 +120,7 @@ fn optional<T: Item>(value: Option<ObjectValue>) -> Result<Option<T>, String> {
     value.map(T::from_value).transpose()
 }
 
-fn typed<K: Item, V: Item>(raw: Raw) -> Result<MapEvent<K, V>, String> {
+fn typed<K: Item, V: Item>(raw: RawEvent) -> Result<MapEvent<K, V>, String> {
     Ok(match raw {
         MapEvent::Set { key, value, before } => MapEvent::Set {
             key: K::from_value(key)?,

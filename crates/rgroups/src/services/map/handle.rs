@@ -1,4 +1,4 @@
-//! What programs use.
+//! The map handle and its builder.
 
 use super::replica::MapReplica;
 use super::{Changes, Item, MapError};
@@ -14,14 +14,20 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a change may take where nothing else is said.
+/// The default timeout of a change or state transfer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A map that all members of a group have; see the [module](super). Cloning gives another handle; when the last
-/// one is dropped, the member leaves.
+/// A map that is replicated on every member of a group. See the [module documentation](super).
+///
+/// Clones refer to the same map. The member leaves when the last handle is dropped.
+///
+/// # Errors
+/// Every change can fail with a [`MapError`]. Each variant states whether the change may have been
+/// applied.
 ///
 /// # Cancel safety
-/// Dropping the future of a change gives up the wait: what has left is carried out all the same.
+/// Dropping the future of a change only cancels the wait. A change that was already sent is still
+/// applied.
 pub struct Map<K, V> {
     inner: Arc<Inner>,
     namespace: Namespace,
@@ -30,7 +36,7 @@ pub struct Map<K, V> {
 
 struct Inner {
     channel: Channel,
-    copy: Arc<MapReplica>,
+    replica: Arc<MapReplica>,
     timeout: Duration,
 }
 
@@ -50,7 +56,7 @@ impl<K, V> fmt::Debug for Map<K, V> {
     }
 }
 
-/// Configures a [`Map`] and joins.
+/// Configures a [`Map`] and joins its cluster.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct MapBuilder<K, V> {
@@ -61,50 +67,57 @@ pub struct MapBuilder<K, V> {
 }
 
 impl<K: Item, V: Item> MapBuilder<K, V> {
-    /// How long a change may take, and the fetching of a state. Default 10 s.
+    /// Sets the timeout of each change and of fetching the state. Default: 10 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Does without SEQUENCER, as most groups of JGroups do: when two members change one key at the same time,
-    /// their copies may differ afterwards, and nobody says so.
+    /// Allows a stack without SEQUENCER, as most JGroups clusters have.
+    ///
+    /// If two members then change the same key concurrently, their replicas may diverge without
+    /// notice.
     pub fn unordered(mut self) -> Self {
         self.ordered = false;
         self
     }
 
-    /// Joins the cluster of the map, and takes over what the others have.
+    /// Joins the map's cluster and fetches the current entries from another member.
+    ///
+    /// # Errors
+    /// Returns [`MapError::NoTotalOrder`] if the stack has no SEQUENCER and the map is not
+    /// [`unordered`](Self::unordered), [`MapError::Connect`] if the join or state transfer fails,
+    /// and [`MapError::State`] if the fetched state is invalid.
     ///
     /// # Cancel safety
-    /// Dropping the future gives the join up.
+    /// Dropping the future cancels the join.
     pub async fn open(self, cluster: &str) -> Result<Map<K, V>, MapError> {
         let Self { channel, timeout, ordered, .. } = self;
         if ordered && channel.config().plan().find("SEQUENCER").is_none() {
             return Err(MapError::NoTotalOrder);
         }
         let plan = channel.config().plan().clone();
-        let mut made = None;
+        let mut started = None;
         let (channel, _events, state) = channel
             .connect_prepared(cluster, timeout, |channel| {
-                let copy = MapReplica::start(channel.shared(), &plan, timeout)?;
-                channel.shared().services.insert(Arc::clone(&copy));
-                made = Some(copy);
+                let replica = MapReplica::start(channel.shared(), &plan, timeout)?;
+                channel.shared().services.insert(Arc::clone(&replica));
+                started = Some(replica);
                 Ok(())
             })
             .await?;
         let state = state.whole().await.map_err(crate::ConnectError::from)?;
-        let Some(copy) = made else { return Err(crate::ConnectError::Closed.into()) };
-        if let Some(why) = copy.unusable() {
+        let Some(replica) = started else { return Err(crate::ConnectError::Closed.into()) };
+        if let Some(why) = replica.unusable() {
             return Err(MapError::State { why });
         }
         if state.is_none() {
-            copy.tell(channel.shared(), |keeper| {
-                keeper.not_fetched("there is nobody else".to_owned())
+            replica.drive(channel.shared(), |replicator| {
+                replicator.not_fetched("there is no other member".to_owned())
             });
         }
         Ok(Map {
-            inner: Arc::new(Inner { channel, copy, timeout }),
+            inner: Arc::new(Inner { channel, replica, timeout }),
             namespace: Namespace::default(),
             types: PhantomData,
         })
@@ -112,12 +125,13 @@ impl<K: Item, V: Item> MapBuilder<K, V> {
 }
 
 impl<K: Item, V: Item> Map<K, V> {
-    /// Starts to configure a map on this channel, which is the map's own then: its calls and its state are.
+    /// Returns a builder for a map on the given channel. The map takes over the channel's state
+    /// transfer and the RPC method numbers listed in the [module documentation](super).
     pub fn builder(channel: ChannelBuilder) -> MapBuilder<K, V> {
         MapBuilder { channel, timeout: TIMEOUT, ordered: true, types: PhantomData }
     }
 
-    /// Its channel, for views and names.
+    /// Returns the map's channel, for example to read views and member names.
     #[must_use]
     pub fn channel(&self) -> &Channel {
         &self.inner.channel
@@ -138,111 +152,120 @@ impl<K: Item, V: Item> Map<K, V> {
         }
     }
 
-    /// The value of a key, in this member's copy.
+    /// Returns the value of `key` in the local replica.
     ///
     /// # Errors
-    /// If key or value are not of these types.
+    /// Returns [`MapError::Unusable`] if the key cannot be encoded, and [`MapError::Type`] if the
+    /// stored value is not a `V`.
     pub fn get(&self, key: &K) -> Result<Option<V>, MapError> {
         let Ok(key) = self.namespace.store(value_of("get", key)?) else { return Ok(None) };
-        let found = self.inner.copy.read(|r| r.get(&key).cloned());
+        let found = self.inner.replica.read(|r| r.get(&key).cloned());
         optional(found.map(ObjectValue::from_value))
     }
 
     /// Returns the number of entries in the local replica. Takes time linear in the size of all maps.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.inner.copy.read(|r| r.iter().filter(|(key, _)| self.namespace.contains(key)).count())
+        self.inner
+            .replica
+            .read(|r| r.iter().filter(|(key, _)| self.namespace.contains(key)).count())
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the map has no entries in the local replica.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.inner.copy.read(|r| !r.iter().any(|(key, _)| self.namespace.contains(key)))
+        self.inner.replica.read(|r| !r.iter().any(|(key, _)| self.namespace.contains(key)))
     }
 
-    /// All entries of this member's copy as they are now, in an order that is the same everywhere.
+    /// Returns a snapshot of the local replica's entries, in an order that is the same on every
+    /// member.
     ///
     /// # Errors
-    /// If an entry is not of these types.
+    /// Returns [`MapError::Type`] if an entry does not have this map's types.
     pub fn entries(&self) -> Result<Vec<(K, V)>, MapError> {
-        let all: Vec<_> = self.inner.copy.read(|r| {
+        let all: Vec<_> = self.inner.replica.read(|r| {
             r.iter()
                 .filter_map(|(k, v)| Some((self.namespace.load(k.clone())?, v.clone())))
                 .collect()
         });
-        let typed =
-            |(k, v)| Ok((other(ObjectValue::from_value(k))?, other(ObjectValue::from_value(v))?));
+        let typed = |(k, v)| {
+            Ok((decode_item(ObjectValue::from_value(k))?, decode_item(ObjectValue::from_value(v))?))
+        };
         all.into_iter().map(typed).collect()
     }
 
-    /// What happens to this member's copy from now on.
+    /// Subscribes to future events of the local replica.
     #[must_use]
     pub fn changes(&self) -> Changes<K, V> {
-        Changes::new(self.inner.copy.subscribe(), self.namespace.clone())
+        Changes::new(self.inner.replica.subscribe(), self.namespace.clone())
     }
 
-    /// Gives a key a value. Returns the one from before.
+    /// Sets the value of `key`. Returns the previous value.
     pub async fn put(&self, key: K, value: V) -> Result<Option<V>, MapError> {
         let (key, value) = (value_of("put", &key)?, value_of("put", &value)?);
         previous(self.change(Change::Put { key, value }).await?)
     }
 
-    /// Gives a key a value if it has none. Returns the one that it had: `None` means done.
+    /// Sets the value of `key` if it is absent. Returns the existing value, or `None` if the entry
+    /// was inserted.
     pub async fn put_if_absent(&self, key: K, value: V) -> Result<Option<V>, MapError> {
         let (key, value) = (value_of("put", &key)?, value_of("put", &value)?);
         previous(self.change(Change::PutIfAbsent { key, value }).await?)
     }
 
-    /// Gives all these keys their values, in one step.
+    /// Sets all the given entries in one atomic change.
     pub async fn put_all(&self, entries: impl IntoIterator<Item = (K, V)>) -> Result<(), MapError> {
         let one = |(k, v): (K, V)| Ok((value_of("put", &k)?, value_of("put", &v)?));
         let entries = entries.into_iter().map(one).collect::<Result<Vec<_>, MapError>>()?;
         self.change(Change::PutAll(entries)).await.map(|_| ())
     }
 
-    /// Removes a key. Returns its value.
+    /// Removes `key`. Returns its previous value.
     pub async fn remove(&self, key: K) -> Result<Option<V>, MapError> {
         let key = value_of("remove", &key)?;
         previous(self.change(Change::Remove { key }).await?)
     }
 
-    /// Removes a key if it has this value. Returns whether it had.
+    /// Removes `key` if its value equals `value`. Returns `true` if it was removed.
     pub async fn remove_if(&self, key: K, value: V) -> Result<bool, MapError> {
         let (key, value) = (value_of("remove", &key)?, value_of("remove", &value)?);
         Ok(is_done(&self.change(Change::RemoveIfEquals { key, value }).await?))
     }
 
-    /// Gives a key a value if it has one. Returns the one from before: `None` means not done.
+    /// Sets the value of `key` if it is present. Returns the previous value, or `None` if nothing
+    /// changed.
     pub async fn replace(&self, key: K, value: V) -> Result<Option<V>, MapError> {
         let (key, value) = (value_of("replace", &key)?, value_of("replace", &value)?);
         previous(self.change(Change::Replace { key, value }).await?)
     }
 
-    /// Gives a key another value if it has this one. Returns whether it had.
+    /// Sets the value of `key` if it currently equals `expected`. Returns `true` if it was
+    /// replaced.
     pub async fn replace_if(&self, key: K, expected: V, value: V) -> Result<bool, MapError> {
         let key = value_of("replace", &key)?;
         let (expected, value) = (value_of("replace", &expected)?, value_of("replace", &value)?);
         Ok(is_done(&self.change(Change::ReplaceIfEquals { key, expected, value }).await?))
     }
 
-    /// Removes all keys.
+    /// Removes all entries.
     pub async fn clear(&self) -> Result<(), MapError> {
         self.change(Change::Clear).await.map(|_| ())
     }
 
-    /// Leaves the group, as [`Channel::close`] does.
+    /// Leaves the group. See [`Channel::close`].
     pub async fn close(self) -> Result<(), CloseError> {
         self.channel().clone().close().await
     }
 
-    /// Has everybody carry a change out. The answer is this member's, which in total order is everybody's.
+    /// Applies a change on every member. Returns the local result, which in total order is the same
+    /// on all members.
     async fn change(&self, change: Change) -> Result<ObjectValue, MapError> {
         let what = change.name();
         let unusable = |why: rgroups_core::services::map::Unusable| MapError::Unusable {
             what,
             why: why.to_string(),
         };
-        let Inner { channel, copy, timeout } = &*self.inner;
+        let Inner { channel, replica, timeout } = &*self.inner;
         let has_jgroups = || channel.view().members().iter().any(|m| !is_rgroups(m.0));
         if self.namespace.name().is_some() && has_jgroups() {
             let why = "named maps are not supported in a view with JGroups members".to_owned();
@@ -250,67 +273,70 @@ impl<K: Item, V: Item> Map<K, V> {
         }
         let change = self.namespace.scope(change).map_err(unusable)?;
         let local = self.channel().address().0;
-        let mut commit = Commit::new(local, &change, copy.standing()).map_err(unusable)?;
+        let mut commit = Commit::new(local, &change, replica.standing()).map_err(unusable)?;
         let began = Instant::now();
         loop {
             let timeout = timeout.saturating_sub(began.elapsed());
             let options = CallOptions { timeout, ..CallOptions::default() };
-            let rows =
+            let responses =
                 match invoke(channel, Targets::All, Invocation::Values(commit.call()), options)
                     .await
                 {
-                    Err(_) if commit.was_carried_out() => return Err(MapError::Uncertain),
-                    rows => rows?,
+                    Err(_) if commit.was_applied() => return Err(MapError::Uncertain),
+                    responses => responses?,
                 };
-            if let Next::End(end) = commit.ended(&rows, copy.standing()) {
-                return end.map(ObjectValue::from_value).map_err(|why| self.error(why, what, rows));
+            if let Next::End(end) = commit.ended(&responses, replica.standing()) {
+                return end
+                    .map(ObjectValue::from_value)
+                    .map_err(|why| self.error(why, what, responses));
             }
         }
     }
 
-    /// What it means that the change `what` has ended so, with these rows of its last call.
+    /// Converts the failure of the change called `what` into the public error. `last` holds the
+    /// responses to its last RPC.
     fn error(&self, why: Undone, what: &str, last: Vec<MemberResponse>) -> MapError {
-        let errors = |rows| {
-            let rows = Responses::new(rows, what, |_| Ok(())).into_iter();
-            rows.filter_map(|(member, row)| Some((member, row.err()?)))
+        let errors = |responses| {
+            let responses = Responses::new(responses, what, |_| Ok(())).into_iter();
+            responses.filter_map(|(member, response)| Some((member, response.err()?)))
         };
         match why {
             Undone::NotInStep => {
-                let mut members = self.inner.copy.waits_for();
+                let mut members = self.inner.replica.waits_for();
                 if members.is_empty() {
                     members.extend(errors(last).map(|(member, _)| member));
                 }
                 let name = |m| self.channel().shared().label(m).to_string();
                 MapError::NotInStep { waiting_for: members.into_iter().map(name).collect() }
             }
-            Undone::NotHere(row) => {
-                errors(vec![row]).next().map_or(MapError::Uncertain, |(_, e)| e.into())
+            Undone::NotHere(response) => {
+                errors(vec![response]).next().map_or(MapError::Uncertain, |(_, e)| e.into())
             }
-            Undone::NotEverywhere(rows) => {
-                MapError::NotEverywhere { missing: errors(rows).collect() }
+            Undone::NotEverywhere(responses) => {
+                MapError::NotEverywhere { missing: errors(responses).collect() }
             }
             Undone::Uncertain => MapError::Uncertain,
         }
     }
 }
 
-fn item<T: Item>(what: &'static str, item: &T) -> Result<ObjectValue, MapError> {
+fn encode_item<T: Item>(what: &'static str, item: &T) -> Result<ObjectValue, MapError> {
     item.to_value().map_err(|why| MapError::Unusable { what, why })
 }
 
 fn value_of<T: Item>(what: &'static str, of: &T) -> Result<rgroups_core::wire::Value, MapError> {
-    item(what, of).map(ObjectValue::into_value)
+    encode_item(what, of).map(ObjectValue::into_value)
 }
 
-fn other<T: Item>(value: ObjectValue) -> Result<T, MapError> {
+fn decode_item<T: Item>(value: ObjectValue) -> Result<T, MapError> {
     T::from_value(value).map_err(|why| MapError::Type { why })
 }
 
 fn optional<T: Item>(value: Option<ObjectValue>) -> Result<Option<T>, MapError> {
-    value.map(other).transpose()
+    value.map(decode_item).transpose()
 }
 
-/// JGroups says null where there was nothing.
+/// Decodes a previous value. JGroups returns null if there was none.
 fn previous<T: Item>(reply: ObjectValue) -> Result<Option<T>, MapError> {
     optional(Some(reply).filter(|r| *r != ObjectValue::Null))
 }

@@ -1,27 +1,32 @@
-//! What can be a key or a value.
+//! The encoding of keys and values.
 
 use crate::ObjectValue;
 
-/// What can be a key or a value of a [`Map`](super::Map): every type of serde, which travels as bytes that members
-/// of this toolkit understand, and [`ObjectValue`] itself, which Java understands too.
+/// A type that can be a key or value of a [`Map`](super::Map).
+///
+/// It is implemented for [`ObjectValue`], which JGroups members can read too. With the `rpc`
+/// feature it is also implemented for all serde types, whose encoding only rgroups members can
+/// read.
 pub trait Item: Sized {
-    /// It as a value.
+    /// Encodes the item.
     ///
     /// # Errors
-    /// If it cannot be written; in words.
+    /// Returns a human-readable message if the item cannot be encoded.
     fn to_value(&self) -> Result<ObjectValue, String>;
 
-    /// It from a value.
+    /// Decodes an item.
     ///
     /// # Errors
-    /// If the value is something else; in words.
+    /// Returns a human-readable message if the value has a different type.
     fn from_value(value: ObjectValue) -> Result<Self, String>;
 }
 
 impl Item for ObjectValue {
     fn to_value(&self) -> Result<ObjectValue, String> {
         match self {
-            ObjectValue::JGroups(_) => Err("an object of JGroups has no place in a map".to_owned()),
+            ObjectValue::JGroups(_) => {
+                Err("internal JGroups objects cannot be stored in a map".to_owned())
+            }
             value => Ok(value.clone()),
         }
     }
@@ -40,7 +45,7 @@ impl<T: serde::Serialize + serde::de::DeserializeOwned> Item for T {
     fn from_value(value: ObjectValue) -> Result<Self, String> {
         match value {
             ObjectValue::ByteArray(bytes) => crate::services::rpc::typed::read(&bytes),
-            other => Err(format!("{other:?} is a value of JGroups, and no typed one")),
+            other => Err(format!("expected a typed value, found the JGroups value {other:?}")),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! A map that all members of a group have, each a copy of its own.
+//! A map that is replicated on every member of a group.
 //!
-//! Reads are of this member's copy and cost nothing; a change is carried out by every member, and its
-//! future resolves when all have done so. Who joins begins with what the others have. Compatible with
-//! JGroups' `ReplicatedHashMap` ([`ValueMap`]).
+//! Reads use the local replica and send no messages. A change is applied by every member, and its
+//! future resolves when all have applied it. A joining member fetches the current entries.
+//! [`ValueMap`] is compatible with the JGroups `ReplicatedHashMap`.
 //!
 //! ```
 //! # #[cfg(feature = "rpc")]
@@ -20,20 +20,22 @@
 //! # #[cfg(not(feature = "rpc"))] fn main() {}
 //! ```
 //!
-//! # What to know
+//! # Semantics
 //!
-//! - **Order.** Copies stay equal because all carry out the same changes in the same order: the stack needs
-//!   SEQUENCER. Without it [`MapBuilder::open`] refuses, unless [`MapBuilder::unordered`] says that no key is
-//!   changed by two members at a time.
+//! - **Order.** Replicas stay equal because all members apply the same changes in the same order,
+//!   which requires SEQUENCER. Without it, [`MapBuilder::open`] fails, unless you call
+//!   [`MapBuilder::unordered`] and ensure that two members never change a key concurrently.
 //! - **Sharing the channel.** [`Map::named`] opens further maps on the same channel, and a
 //!   [`Dispatcher`](crate::rpc::Dispatcher) can be built on [`Map::channel`]. The maps own the
-//!   channel's state and the RPC method numbers 1 to 9 and 21063. A multicast RPC that arrives while
-//!   a member fetches that state can fail there with an error.
-//! - **After a merge** the copy of the larger part goes on (of two equal ones that of the first member of the
-//!   merged view). Members of the others fetch it, and say what they gave up: [`MapEvent::Merged`].
-//! - **In a minority** nothing is special without PRIMARY: both parts go on. With it, changes there are refused
-//!   ([`SendError::NotPrimary`](crate::SendError::NotPrimary)), and a merge loses nothing.
-//! - Memory: all entries, in every member. Nothing bounds their number but those who put them.
+//!   channel's state and the RPC method numbers 1 to 9 and 21063. A multicast RPC that arrives
+//!   while a member fetches that state can fail there with an error.
+//! - **Merges.** The replica of the larger partition survives. In a tie, the partition with the
+//!   first member of the merged view wins. The other members fetch that replica and report their
+//!   overwritten entries in [`MapEvent::Merged`].
+//! - **Minority partitions.** Without PRIMARY, every partition keeps accepting changes. With
+//!   PRIMARY, a minority refuses them ([`SendError::NotPrimary`](crate::SendError::NotPrimary)), so
+//!   a merge loses nothing.
+//! - **Memory.** Every member stores all entries. The application must bound their number.
 
 mod error;
 mod events;
@@ -46,6 +48,8 @@ pub use events::{Changes, LostEntry, MapEvent};
 pub use handle::{Map, MapBuilder};
 pub use item::Item;
 
-/// A map of JGroups' own values, which Java members share as a `ReplicatedHashMap`: numbers, booleans,
-/// characters, strings and byte arrays. (Java tells byte arrays apart by identity: they are no keys there.)
+/// A map of JGroups values, which Java members can share as a `ReplicatedHashMap`.
+///
+/// It supports numbers, booleans, characters, strings and byte arrays. Java compares byte arrays by
+/// identity, so they do not work as keys there.
 pub type ValueMap = Map<crate::ObjectValue, crate::ObjectValue>;

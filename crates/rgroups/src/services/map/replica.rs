@@ -1,6 +1,7 @@
-//! This member's copy, and what the driver tells it: requests, views, and states at their place among them.
+//! The local replica of a map. The driver feeds it requests, views and fetched states in delivery
+//! order.
 
-use super::events::{LostEntry, MapEvent, Raw};
+use super::events::{LostEntry, MapEvent, RawEvent};
 use crate::driver::Service;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
@@ -17,99 +18,101 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// Events that wait for a reader.
-const EVENTS: usize = 4_096;
+/// The number of events that are buffered for a subscriber.
+const EVENT_CAPACITY: usize = 4_096;
 
-/// What a member has of a map. Changed on the driver's thread only, where requests, views and states come
-/// in their order.
+/// The local replica. Its entries change only on the driver's thread, where requests, views and
+/// states arrive in order.
 #[derive(Debug)]
 pub(super) struct MapReplica {
     content: Mutex<Content>,
-    told: broadcast::Sender<Raw>,
+    events: broadcast::Sender<RawEvent>,
     jobs: mpsc::Sender<Job>,
-    /// For a state.
+    /// The timeout for fetching a state.
     timeout: Duration,
 }
 
 #[derive(Debug)]
 struct Content {
-    keeper: Replicator,
-    /// Why the last state could not be taken.
+    replicator: Replicator,
+    /// The reason why the last fetched state could not be installed.
     unusable: Option<String>,
 }
 
-/// What takes time, and is done on a thread of its own.
+/// A blocking task for the worker thread.
 #[derive(Debug)]
 enum Job {
-    Give(StateResponder, Bytes),
+    Provide(StateResponder, Bytes),
     Fetch(Address),
 }
 
 impl MapReplica {
-    /// The copy of a channel that is about to join, with its thread.
+    /// Creates the replica for a channel that is about to join, and starts its worker thread.
     pub(super) fn start(
         shared: &Arc<Shared>,
         plan: &StackPlan,
         timeout: Duration,
     ) -> std::io::Result<Arc<Self>> {
         let (jobs, work) = mpsc::channel();
-        let copy = Arc::new(Self {
+        let replica = Arc::new(Self {
             content: Mutex::new(Content {
-                keeper: Replicator::new(shared.local.0, |name| plan.find(name).is_some()),
+                replicator: Replicator::new(shared.local.0, |name| plan.find(name).is_some()),
                 unusable: None,
             }),
-            told: broadcast::Sender::new(EVENTS),
+            events: broadcast::Sender::new(EVENT_CAPACITY),
             jobs,
             timeout,
         });
-        let (shared, worker) = (Arc::downgrade(shared), Arc::downgrade(&copy));
+        let (shared, worker) = (Arc::downgrade(shared), Arc::downgrade(&replica));
         let thread = std::thread::Builder::new().name("rgroups-map".to_owned());
         thread.spawn(move || run(&work, &shared, &worker))?;
-        Ok(copy)
+        Ok(replica)
     }
 
     fn lock(&self) -> MutexGuard<'_, Content> {
-        // No code that can panic leaves the content half changed.
+        // No code that can panic leaves the content inconsistent.
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn publish(&self, event: Raw) {
-        // Without readers nobody wants it.
-        let _ = self.told.send(event);
+    fn publish(&self, event: RawEvent) {
+        // Sending fails only if there is no subscriber.
+        let _ = self.events.send(event);
     }
 
-    pub(super) fn subscribe(&self) -> broadcast::Receiver<Raw> {
-        self.told.subscribe()
+    pub(super) fn subscribe(&self) -> broadcast::Receiver<RawEvent> {
+        self.events.subscribe()
     }
 
-    /// Reads the copy.
+    /// Calls `f` with the locked entries.
     pub(super) fn read<T>(&self, f: impl FnOnce(&Replica) -> T) -> T {
-        f(self.lock().keeper.replica())
+        f(self.lock().replicator.replica())
     }
 
     pub(super) fn standing(&self) -> Standing {
-        self.lock().keeper.standing()
+        self.lock().replicator.standing()
     }
 
     pub(super) fn waits_for(&self) -> Vec<Address> {
-        addresses(self.lock().keeper.waits_for())
+        addresses(self.lock().replicator.waits_for())
     }
 
-    /// Why the state that came last could not be taken.
+    /// Returns the reason why the last fetched state could not be installed.
     pub(super) fn unusable(&self) -> Option<String> {
         self.lock().unusable.clone()
     }
 
-    /// Gives the keeper an input, and does what follows: under the lock, so that all of it keeps its order.
-    pub(super) fn tell(&self, shared: &Shared, input: impl FnOnce(&mut Replicator)) {
+    /// Applies an input to the replicator and performs the resulting actions. The lock is held
+    /// throughout, which keeps the actions in order.
+    pub(super) fn drive(&self, shared: &Shared, input: impl FnOnce(&mut Replicator)) {
         let mut content = self.lock();
-        input(&mut content.keeper);
-        while let Some(duty) = content.keeper.poll() {
+        input(&mut content.replicator);
+        while let Some(duty) = content.replicator.poll() {
             self.perform(shared, duty);
         }
     }
 
-    /// Without a driver or a thread to do it, the member has left and nobody waits for it.
+    /// Performs one action. Send failures are ignored: if the driver or worker is gone, the member
+    /// has left.
     fn perform(&self, shared: &Shared, duty: Duty) {
         match duty {
             Duty::Answer(request, answer) => {
@@ -140,16 +143,19 @@ impl MapReplica {
         }
     }
 
-    /// Asks for a state. One that comes is taken by the driver.
+    /// Fetches a state and reports any failure to the replicator. On success, the driver installs
+    /// the state.
     fn fetch(&self, shared: &Arc<Shared>, from: Address) {
-        let reader = StateReader::ask(shared, Some(from), self.timeout);
+        let reader = StateReader::request(shared, Some(from), self.timeout);
         let why = match (reader.and_then(|r| block_on(r.whole())), self.unusable()) {
             (Ok(Some(_)), None) => return,
             (Ok(Some(_)), Some(why)) => why,
-            (Ok(None), _) => "it has no state to give".to_owned(),
+            (Ok(None), _) => "the member has no state to provide".to_owned(),
             (Err(why), _) => why.to_string(),
         };
-        self.tell(shared, |keeper| keeper.not_fetched(format!("{}: {why}", shared.label(from))));
+        self.drive(shared, |replicator| {
+            replicator.not_fetched(format!("{}: {why}", shared.label(from)))
+        });
     }
 }
 
@@ -159,12 +165,12 @@ impl Service for MapReplica {
             return Some(notice);
         }
         let request = notice.body.take()?;
-        self.tell(shared, |replicator| replicator.requested(request));
+        self.drive(shared, |replicator| replicator.requested(request));
         None
     }
 
     fn on_membership(&self, shared: &Shared, event: &AppEvent) {
-        self.tell(shared, |replicator| match event {
+        self.drive(shared, |replicator| match event {
             AppEvent::View(view) => replicator.installed(view),
             AppEvent::Primary { view, primary_status } => {
                 replicator.primary_status(*view, *primary_status)
@@ -178,7 +184,7 @@ impl Service for MapReplica {
     fn provide_state(&self, responder: StateResponder) -> Option<StateResponder> {
         match self.read(Replica::snapshot) {
             // If the worker is gone, dropping the responder refuses the request.
-            Ok(state) => drop(self.jobs.send(Job::Give(responder, state))),
+            Ok(state) => drop(self.jobs.send(Job::Provide(responder, state))),
             Err(why) => responder.refuse(why.to_string()),
         }
         None
@@ -186,7 +192,7 @@ impl Service for MapReplica {
 
     fn install_state(&self, shared: &Shared, state: &Bytes) {
         let mut installed = Ok(());
-        self.tell(shared, |replicator| installed = replicator.take(state));
+        self.drive(shared, |replicator| installed = replicator.take(state));
         self.lock().unusable = installed.err().map(|why| why.to_string());
     }
 }
@@ -200,15 +206,15 @@ fn lost_entry(l: Lost) -> LostEntry<ObjectValue, ObjectValue> {
     LostEntry { key: ObjectValue::from_value(l.key), ours: value(l.ours), theirs: value(l.theirs) }
 }
 
-/// Ends with the last handle of the map, and the channel.
-fn run(work: &mpsc::Receiver<Job>, shared: &Weak<Shared>, copy: &Weak<MapReplica>) {
+/// Runs the worker thread until the last map handle and the channel are dropped.
+fn run(work: &mpsc::Receiver<Job>, shared: &Weak<Shared>, replica: &Weak<MapReplica>) {
     while let Ok(job) = work.recv() {
         match job {
-            // If it cannot be sent, the member that asked has left.
-            Job::Give(responder, state) => drop(block_on(responder.send(state))),
+            // Sending fails if the requester has left.
+            Job::Provide(responder, state) => drop(block_on(responder.send(state))),
             Job::Fetch(from) => {
-                if let (Some(shared), Some(copy)) = (shared.upgrade(), copy.upgrade()) {
-                    copy.fetch(&shared, from);
+                if let (Some(shared), Some(replica)) = (shared.upgrade(), replica.upgrade()) {
+                    replica.fetch(&shared, from);
                 }
             }
         }

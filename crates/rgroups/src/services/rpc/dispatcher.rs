@@ -1,7 +1,7 @@
-//! What programs use: a builder for handlers, and calls.
+//! The RPC dispatcher and its builder.
 
-use super::answers::{CallOptions, Responses, RpcError};
-use super::service::{Caller, Handler, Handlers, Place, bytes_of, reply_of, value_of};
+use super::responses::{CallOptions, Responses, RpcError};
+use super::service::{Caller, Executor, Handler, Handlers, bytes_of, reply_of, value_of};
 use super::tasks::Task;
 use super::values::{MethodName, ValueCall};
 use crate::types::error::refusal;
@@ -15,8 +15,9 @@ use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
-/// Calls methods of other members, and has the handlers of this one. Cloning gives another handle;
-/// with the last one the handlers are gone.
+/// Makes RPCs to other members and serves this member's handlers (JGroups `RpcDispatcher`).
+///
+/// Clones refer to the same dispatcher. Dropping the last one unregisters the handlers.
 #[derive(Clone, Debug)]
 pub struct Dispatcher {
     inner: Arc<Inner>,
@@ -40,13 +41,13 @@ impl Drop for Inner {
     }
 }
 
-/// Who is called.
+/// The targets of an RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Targets {
-    /// Every member of the view, this one too.
+    /// Every member of the view, including this one.
     #[default]
     All,
-    /// These.
+    /// The listed members.
     These(Vec<Address>),
 }
 
@@ -68,11 +69,11 @@ impl From<&[Address]> for Targets {
     }
 }
 
-/// Configures a [`Dispatcher`]. Of several handlers of one name the last one counts.
+/// Configures a [`Dispatcher`]. A later handler replaces an earlier one with the same name.
 pub struct DispatcherBuilder {
     channel: Channel,
     handlers: HashMap<MethodName, Handler>,
-    place: Place,
+    executor: Executor,
     threads: Option<usize>,
     in_order: bool,
 }
@@ -85,10 +86,10 @@ impl fmt::Debug for DispatcherBuilder {
 }
 
 impl DispatcherBuilder {
-    /// Handles calls of `method` with typed arguments, a tuple for more than one.
+    /// Registers a handler for `method` with typed arguments. Use a tuple for multiple arguments.
     ///
-    /// An `Err` is the text that the caller finds in [`RpcError::Remote`]; so does a handler that
-    /// panics, and the others go on.
+    /// If the handler returns `Err`, the caller receives its text in [`RpcError::Remote`]. A panic
+    /// is reported as the same error and does not affect other requests.
     #[cfg(feature = "rpc")]
     #[must_use]
     pub fn handle<A, T, F, Fut>(self, method: &str, f: F) -> Self
@@ -99,20 +100,21 @@ impl DispatcherBuilder {
         Fut: Future<Output = Result<T, String>> + Send + 'static,
     {
         let handler = move |caller, args: Bytes| {
-            // What the arguments are is found out by whoever runs the handler, not by the driver.
-            let begun = super::typed::read::<A>(&args).map(|args| f(caller, args));
+            // The arguments are decoded by the handler's task, not by the driver.
+            let started = super::typed::read::<A>(&args).map(|args| f(caller, args));
             async move {
-                let result =
-                    begun.map_err(|why| format!("cannot read the arguments: {why}"))?.await?;
+                let result = started
+                    .map_err(|why| format!("failed to decode the arguments: {why}"))?
+                    .await?;
                 super::typed::write(&result)
-                    .map_err(|why| format!("cannot write the result: {why}"))
+                    .map_err(|why| format!("failed to encode the result: {why}"))
             }
         };
         self.handle_bytes(method, handler)
     }
 
-    /// Handles calls of `method` with bytes ([`Dispatcher::call_bytes`]). The empty name is for what a
-    /// JGroups `MessageDispatcher` sends.
+    /// Registers a handler for `method` with a byte argument ([`Dispatcher::call_bytes`]). The
+    /// empty name receives the requests of a JGroups `MessageDispatcher`.
     #[must_use]
     pub fn handle_bytes<F, Fut>(mut self, method: &str, f: F) -> Self
     where
@@ -127,9 +129,11 @@ impl DispatcherBuilder {
         self
     }
 
-    /// Handles calls of `method` with values of JGroups, as its `RpcDispatcher` makes them
-    /// ([`Dispatcher::call_values`]). To Java an `Err` is a `RuntimeException` with this text. What is
-    /// no value of JGroups comes as an opaque blob ([`ObjectValue::JavaSerialized`]).
+    /// Registers a handler for `method` with JGroups values as arguments, as sent by a JGroups
+    /// `RpcDispatcher` or by [`Dispatcher::call_values`].
+    ///
+    /// A Java caller receives an `Err` as a `RuntimeException` with the same text. An argument that
+    /// is not a JGroups value is passed as opaque bytes ([`ObjectValue::JavaSerialized`]).
     #[must_use]
     pub fn handle_values<F, Fut>(mut self, method: impl Into<MethodName>, f: F) -> Self
     where
@@ -154,43 +158,47 @@ impl DispatcherBuilder {
         self
     }
 
-    /// Carries out the requests of each caller one after the other, as they arrive, which is what JGroups does.
-    /// Those of other callers, and those with [`Flags::OOB`](crate::Flags::OOB), still run at the same time.
+    /// Executes each caller's requests sequentially, in arrival order, as JGroups does.
     ///
-    /// A call within a handler that may come back to this member needs that flag: without it, it could
-    /// wait for the handler that waits for it, until its deadline.
+    /// Requests from different callers, and those with [`Flags::OOB`](crate::Flags::OOB), still run
+    /// concurrently. A nested RPC that may return to this member needs that flag. Otherwise it can
+    /// queue behind the handler that awaits it, and deadlock until its deadline.
     #[must_use]
     pub fn in_order(mut self) -> Self {
         self.in_order = true;
         self
     }
 
-    /// Begins to run handlers on the thread of the channel. A call of a handler that never waits then
-    /// takes about half the time, as no other thread is woken for it, and such handlers run one after
-    /// the other, in the order of the requests; one that waits for something goes on on the threads.
+    /// Starts handlers on the channel's driver thread.
     ///
-    /// A handler that computes for long or blocks its thread keeps the member from everything else,
-    /// heartbeats included: for handlers of microseconds only.
+    /// An RPC to a handler that never waits then takes about half the time, because no other thread
+    /// is woken. Such handlers run sequentially, in request order. A handler that waits continues
+    /// on the tokio runtime.
+    ///
+    /// Use this only for handlers that take microseconds. A handler that blocks or computes for a
+    /// long time stalls the whole member, including its heartbeats.
     #[must_use]
     pub fn on_channel_thread(mut self) -> Self {
-        self.place = Place::Channel;
+        self.executor = Executor::Channel;
         self
     }
 
-    /// Runs handlers on an executor instead: `.spawn_with(|task| { tokio::spawn(task); })`. Called on
-    /// the thread of the channel, so it must return at once.
+    /// Runs handlers on a custom executor, as in `.spawn_with(|task| { tokio::spawn(task); })`.
+    ///
+    /// `spawn` is called on the channel's driver thread, so it must not block.
     #[must_use]
     pub fn spawn_with(mut self, spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
-        self.place = Place::Elsewhere(Box::new(spawn));
+        self.executor = Executor::Custom(Box::new(spawn));
         self
     }
 
-    /// Begins to answer calls, in place of a dispatcher that the channel had before.
+    /// Builds the dispatcher and starts serving requests. It replaces any earlier dispatcher of the
+    /// channel.
     pub fn build(self) -> Dispatcher {
-        let Self { channel, handlers, place, threads, in_order } = self;
+        let Self { channel, handlers, executor, threads, in_order } = self;
         let inner = Arc::new_cyclic(|inner| {
             let service =
-                Arc::new(Handlers::new(handlers, place, threads, in_order, inner.clone()));
+                Arc::new(Handlers::new(handlers, executor, threads, in_order, inner.clone()));
             Inner { channel, service }
         });
         inner.channel.shared().services.insert(Arc::clone(&inner.service));
@@ -199,28 +207,32 @@ impl DispatcherBuilder {
 }
 
 impl Dispatcher {
-    /// Starts to configure a dispatcher.
+    /// Returns a builder for a dispatcher on `channel`.
     pub fn builder(channel: &Channel) -> DispatcherBuilder {
         DispatcherBuilder {
             channel: channel.clone(),
             handlers: HashMap::new(),
-            place: Place::Threads,
+            executor: Executor::Runtime,
             threads: None,
             in_order: false,
         }
     }
 
-    /// Its channel.
+    /// Returns the dispatcher's channel.
     #[must_use]
     pub fn channel(&self) -> &Channel {
         &self.inner.channel
     }
 
-    /// Calls a method of one member.
+    /// Calls `method` on one member and returns its result.
+    ///
+    /// # Errors
+    /// Returns an [`RpcError`] if the request was not sent or the target returned no value of type
+    /// `T`.
     ///
     /// # Cancel safety
-    /// Dropping the future gives the call up: a request that flow control has not admitted is not
-    /// sent, one that has left is carried out all the same.
+    /// Dropping the future cancels the RPC. A request that flow control has not admitted is
+    /// withdrawn. A request that was already sent is still executed.
     #[cfg(feature = "rpc")]
     pub async fn call<A: serde::Serialize, T: serde::de::DeserializeOwned>(
         &self,
@@ -232,11 +244,15 @@ impl Dispatcher {
         self.call_typed(to.into(), method, args, options).await?.into_only(to)
     }
 
-    /// Calls a method of every member of the view, this one too, except
+    /// Calls `method` on every member of the view, including this one, except those in
     /// [`CallOptions::exclude`].
     ///
+    /// # Errors
+    /// Returns an [`RpcError`] if the request was not sent. Errors of individual targets are in the
+    /// [`Responses`].
+    ///
     /// # Cancel safety
-    /// As of [`Dispatcher::call`].
+    /// See [`Dispatcher::call`].
     #[cfg(feature = "rpc")]
     pub async fn call_all<A: serde::Serialize, T: serde::de::DeserializeOwned>(
         &self,
@@ -247,10 +263,13 @@ impl Dispatcher {
         self.call_typed(Targets::All, method, args, options).await
     }
 
-    /// Calls a method of these members.
+    /// Calls `method` on the given members.
+    ///
+    /// # Errors
+    /// See [`Dispatcher::call_all`].
     ///
     /// # Cancel safety
-    /// As of [`Dispatcher::call`].
+    /// See [`Dispatcher::call`].
     #[cfg(feature = "rpc")]
     pub async fn call_some<A: serde::Serialize, T: serde::de::DeserializeOwned>(
         &self,
@@ -272,15 +291,20 @@ impl Dispatcher {
     ) -> Result<Responses<T>, RpcError> {
         let args = super::typed::write(&args).map_err(|why| RpcError::Encode { why })?;
         let ask = Invocation::Bytes { method: method.to_owned(), args };
-        let rows = invoke(self.channel(), to, ask, options).await?;
+        let responses = invoke(self.channel(), to, ask, options).await?;
         let read = |reply| super::typed::read::<T>(&bytes_of(reply)?);
-        Ok(Responses::new(rows, method, read))
+        Ok(Responses::new(responses, method, read))
     }
 
-    /// Calls a method with bytes, which caller and callee understand.
+    /// Calls `method` with raw bytes, in a format that the caller and the handler agree on.
+    ///
+    /// # Errors
+    /// Returns an [`RpcError`] if the request was not sent. Errors of individual targets are in the
+    /// [`Responses`].
     ///
     /// # Cancel safety
-    /// As of [`Dispatcher::call`].
+    /// Dropping the future cancels the RPC. A request that flow control has not admitted is
+    /// withdrawn. A request that was already sent is still executed.
     pub async fn call_bytes(
         &self,
         to: impl Into<Targets>,
@@ -289,15 +313,20 @@ impl Dispatcher {
         options: CallOptions,
     ) -> Result<Responses<Bytes>, RpcError> {
         let ask = Invocation::Bytes { method: method.to_owned(), args: args.into() };
-        let rows = invoke(self.channel(), to.into(), ask, options).await?;
-        Ok(Responses::new(rows, method, bytes_of))
+        let responses = invoke(self.channel(), to.into(), ask, options).await?;
+        Ok(Responses::new(responses, method, bytes_of))
     }
 
-    /// Calls a method with values of JGroups: of Java members with an `RpcDispatcher`, and of members
-    /// of this toolkit that have a handler for it ([`DispatcherBuilder::handle_values`]).
+    /// Calls a method with JGroups values as arguments.
+    ///
+    /// The targets can be JGroups members with an `RpcDispatcher`, and rgroups members that
+    /// registered the method with [`DispatcherBuilder::handle_values`].
+    ///
+    /// # Errors
+    /// See [`Dispatcher::call_bytes`].
     ///
     /// # Cancel safety
-    /// As of [`Dispatcher::call`].
+    /// See [`Dispatcher::call_bytes`].
     pub async fn call_values(
         &self,
         to: impl Into<Targets>,
@@ -309,8 +338,9 @@ impl Dispatcher {
             Method::Named { name, .. } => name.clone(),
             Method::Numbered(number) => format!("number {number}"),
         };
-        let rows = invoke(self.channel(), to.into(), Invocation::Values(call), options).await?;
-        Ok(Responses::new(rows, &method, |reply| Ok(value_of(reply))))
+        let responses =
+            invoke(self.channel(), to.into(), Invocation::Values(call), options).await?;
+        Ok(Responses::new(responses, &method, |reply| Ok(value_of(reply))))
     }
 }
 

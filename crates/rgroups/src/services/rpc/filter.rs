@@ -1,4 +1,4 @@
-//! Which answers count.
+//! Response filters.
 
 use super::service::value_of;
 use crate::{Address, ObjectValue};
@@ -7,16 +7,19 @@ use rgroups_core::services::rpc::Reply;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// Says which values count for a call (JGroups' `RspFilter`): with [`Wait::First`](super::Wait::First) the call
-/// ends with the first one that it accepts. The row of any other is
-/// [`RpcError::Rejected`](super::RpcError::Rejected).
+/// Selects the responses that count for an RPC (JGroups `RspFilter`).
 ///
-/// It runs on the thread of the channel, so it must return at once. One that panics has not accepted.
+/// With [`Wait::First`](super::Wait::First), the RPC completes at the first accepted response. The
+/// result for a rejected response is [`RpcError::Rejected`](super::RpcError::Rejected).
+///
+/// The filter runs on the channel's driver thread, so it must not block. A panic counts as a
+/// rejection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter(pub(super) rpc::Filter);
 
 impl Filter {
-    /// For typed calls. An answer that is no `T` is let through, so that its row says what is wrong with it.
+    /// Creates a filter for typed RPCs. A response that does not decode as `T` is accepted, so that
+    /// its entry reports the decoding error.
     #[cfg(feature = "rpc")]
     pub fn new<T: serde::de::DeserializeOwned>(
         accepts: impl Fn(Address, T) -> bool + Send + Sync + 'static,
@@ -29,13 +32,14 @@ impl Filter {
         })
     }
 
-    /// For calls with values, and with bytes, which come as [`ObjectValue::ByteArray`].
+    /// Creates a filter for RPCs with JGroups values or bytes. Bytes are passed as
+    /// [`ObjectValue::ByteArray`].
     pub fn of_values(
         accepts: impl Fn(Address, ObjectValue) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self(rpc::Filter(Arc::new(move |from, reply: &Reply| {
-            let asked = || accepts(Address(from), value_of(reply.clone()));
-            catch_unwind(AssertUnwindSafe(asked)).unwrap_or(false)
+            let run_filter = || accepts(Address(from), value_of(reply.clone()));
+            catch_unwind(AssertUnwindSafe(run_filter)).unwrap_or(false)
         })))
     }
 }

@@ -1,8 +1,8 @@
-//! The handlers of a channel, and requests on their way through them.
+//! Dispatches incoming requests to a channel's handlers.
 
 use super::dispatcher::{Dispatcher, Inner};
+use super::ordering::CallerQueues;
 use super::tasks::{Task, Tasks};
-use super::turns::Turns;
 use super::values::MethodName;
 use crate::driver::Service;
 use crate::driver::command_queue::Request;
@@ -19,22 +19,23 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// Who called a handler.
+/// The context of a request, passed to its handler.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The member.
+    /// The calling member.
     pub from: Address,
-    /// When it stops to wait; `None`: it has not said so, as JGroups members do not.
+    /// The time at which the caller stops waiting, or `None` if it sent no deadline. JGroups
+    /// members never send one.
     pub deadline: Option<Instant>,
-    /// Whether it waits for the answer at all.
+    /// Whether the caller waits for a response.
     pub waits: bool,
     dispatcher: Weak<Inner>,
 }
 
 impl Caller {
-    /// What is left until the caller stops to wait: for calls that the handler makes. Without a
-    /// deadline the default of [`CallOptions`](super::CallOptions).
+    /// Returns the time until the caller's deadline, for use as the timeout of nested RPCs. Without
+    /// a deadline, returns the default timeout of [`CallOptions`](super::CallOptions).
     #[must_use]
     pub fn remaining(&self) -> Duration {
         match self.deadline {
@@ -43,29 +44,31 @@ impl Caller {
         }
     }
 
-    /// The dispatcher that has the handler, for calls of its own; `None` when it is gone. (A handler
-    /// that holds a clone of it keeps the member in the group until the channel is closed.)
+    /// Returns the handler's dispatcher for nested RPCs, or `None` if it has been dropped.
+    ///
+    /// Prefer this to capturing a clone of the dispatcher in the handler, which keeps the member in
+    /// the group until the channel is closed.
     #[must_use]
     pub fn dispatcher(&self) -> Option<Dispatcher> {
         self.dispatcher.upgrade().map(Dispatcher::from)
     }
 }
 
-/// What a handler becomes.
+/// The future that a handler returns.
 type Outcome = Pin<Box<dyn Future<Output = Result<Reply, String>> + Send>>;
 type BytesHandler = Box<dyn Fn(Caller, Bytes) -> Outcome + Send + Sync>;
 type ValuesHandler = Box<dyn Fn(Caller, Vec<ObjectValue>) -> Outcome + Send + Sync>;
-/// Starts a handler.
+/// Spawns a handler's task.
 type Spawn = Box<dyn Fn(Task) + Send + Sync>;
 
-/// Where handlers run.
-pub(super) enum Place {
+/// The executor on which handlers run.
+pub(super) enum Executor {
     /// On a tokio runtime.
-    Threads,
-    /// On the thread of the channel, until they wait for something.
+    Runtime,
+    /// On the driver thread, until the handler first waits.
     Channel,
-    /// On an executor.
-    Elsewhere(Spawn),
+    /// On a custom executor.
+    Custom(Spawn),
 }
 
 pub(super) enum Handler {
@@ -77,41 +80,41 @@ pub(super) enum Handler {
 pub(super) struct Handlers {
     handlers: HashMap<MethodName, Arc<Handler>>,
     spawn: Spawn,
-    /// Where requests are carried out in order.
-    turns: Option<Turns>,
+    /// The per-caller queues, if requests are executed in order.
+    queues: Option<CallerQueues>,
     dispatcher: Weak<Inner>,
 }
 
 impl fmt::Debug for Handlers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Service").field("handlers", &self.handlers.len()).finish_non_exhaustive()
+        f.debug_struct("Handlers").field("handlers", &self.handlers.len()).finish_non_exhaustive()
     }
 }
 
-/// The answer that a request gets in any case: also if its handler panics or is stopped.
-struct Answering {
+/// Ensures that a request gets a response, even if its handler panics or is cancelled.
+struct ResponseGuard {
     shared: Arc<Shared>,
     request: u64,
-    answered: bool,
+    responded: bool,
 }
 
-impl Answering {
-    fn answer(&mut self, answer: CallAnswer) {
-        self.answered = true;
-        answer_request(&self.shared, self.request, answer);
+impl ResponseGuard {
+    fn respond(&mut self, answer: CallAnswer) {
+        self.responded = true;
+        send_response(&self.shared, self.request, answer);
     }
 }
 
-impl Drop for Answering {
+impl Drop for ResponseGuard {
     fn drop(&mut self) {
-        if !self.answered {
-            self.answer(failed("the handler ended without an answer: it panicked, or was stopped"));
+        if !self.responded {
+            self.respond(failed("the handler panicked or was cancelled before it responded"));
         }
     }
 }
 
-/// Gives an answer to the driver. When there is none any more, nobody waits.
-fn answer_request(shared: &Shared, request: u64, answer: CallAnswer) {
+/// Passes a response to the driver. It is discarded if the driver has stopped.
+fn send_response(shared: &Shared, request: u64, answer: CallAnswer) {
     shared.commands.push(Request::Command(Respond { request, answer }.detached()));
 }
 
@@ -122,22 +125,22 @@ fn failed(message: &str) -> CallAnswer {
 impl Handlers {
     pub(super) fn new(
         handlers: HashMap<MethodName, Handler>,
-        place: Place,
+        executor: Executor,
         threads: Option<usize>,
         in_order: bool,
         dispatcher: Weak<Inner>,
     ) -> Self {
         let handlers = handlers.into_iter().map(|(name, h)| (name, Arc::new(h))).collect();
         let tasks = Tasks::new(threads);
-        let spawn: Spawn = match place {
-            Place::Threads => Box::new(move |task| tasks.spawn(task)),
-            Place::Channel => Box::new(move |task| tasks.begin_here(task)),
-            Place::Elsewhere(spawn) => spawn,
+        let spawn: Spawn = match executor {
+            Executor::Runtime => Box::new(move |task| tasks.spawn(task)),
+            Executor::Channel => Box::new(move |task| tasks.start_inline(task)),
+            Executor::Custom(spawn) => spawn,
         };
-        Self { handlers, spawn, turns: in_order.then(Turns::default), dispatcher }
+        Self { handlers, spawn, queues: in_order.then(CallerQueues::default), dispatcher }
     }
 
-    /// Begins to carry a request out. Called by the driver, so it only hands the handler over.
+    /// Spawns the handler for a request. This runs on the driver, so it must not block.
     fn accept(&self, shared: &Arc<Shared>, requested: Requested) {
         let Requested { request, from, ask, until, awaited, oob } = requested;
         let name = match &ask {
@@ -148,7 +151,7 @@ impl Handlers {
             },
         };
         let Some(handler) = self.handlers.get(&name).cloned() else {
-            return answer_request(shared, request, CallAnswer::NoSuchMethod);
+            return send_response(shared, request, CallAnswer::NoSuchMethod);
         };
         let caller = Caller {
             from: Address(from),
@@ -156,11 +159,11 @@ impl Handlers {
             waits: awaited,
             dispatcher: self.dispatcher.clone(),
         };
-        let mut answering = Answering { shared: Arc::clone(shared), request, answered: false };
-        let mut turn = self.turns.as_ref().filter(|_| !oob).map(|turns| turns.next(from));
+        let mut guard = ResponseGuard { shared: Arc::clone(shared), request, responded: false };
+        let mut ticket = self.queues.as_ref().filter(|_| !oob).map(|queues| queues.next(from));
         (self.spawn)(Box::pin(async move {
-            if let Some(turn) = &mut turn {
-                turn.wait().await;
+            if let Some(ticket) = &mut ticket {
+                ticket.wait().await;
             }
             let outcome = match (&*handler, ask) {
                 (Handler::Bytes(h), Invocation::Bytes { args, .. }) => h(caller, args).await,
@@ -168,13 +171,13 @@ impl Handlers {
                     h(caller, call.args.into_iter().map(ObjectValue::from_value).collect()).await
                 }
                 (Handler::Bytes(_), Invocation::Values(_)) => {
-                    Err("this method takes typed arguments, not values of JGroups".to_owned())
+                    Err("this method takes typed arguments, not JGroups values".to_owned())
                 }
                 (Handler::Values(_), Invocation::Bytes { .. }) => {
-                    Err("this method takes values of JGroups, not typed arguments".to_owned())
+                    Err("this method takes JGroups values, not typed arguments".to_owned())
                 }
             };
-            answering.answer(match outcome {
+            guard.respond(match outcome {
                 Ok(reply) => CallAnswer::Done(reply),
                 Err(message) => failed(&message),
             });
@@ -192,12 +195,12 @@ impl Service for Handlers {
     }
 }
 
-/// The reply that a value makes.
+/// Converts a value into a reply.
 pub(super) fn reply_of(value: ObjectValue) -> Reply {
     Reply::Value(value.into_value())
 }
 
-/// The value that a reply is.
+/// Converts a reply into a value.
 pub(super) fn value_of(reply: Reply) -> ObjectValue {
     match reply {
         Reply::Bytes(bytes) => ObjectValue::ByteArray(bytes),
@@ -205,10 +208,10 @@ pub(super) fn value_of(reply: Reply) -> ObjectValue {
     }
 }
 
-/// The bytes that a reply is.
+/// Extracts the bytes of a reply.
 pub(super) fn bytes_of(reply: Reply) -> Result<Bytes, String> {
     match reply {
         Reply::Bytes(bytes) | Reply::Value(Value::Bytes(bytes)) => Ok(bytes),
-        Reply::Value(_) => Err("it is a value of JGroups".to_owned()),
+        Reply::Value(_) => Err("expected bytes, found a JGroups value".to_owned()),
     }
 }

@@ -53,7 +53,7 @@ impl Tasks {
     }
 
     /// Polls the task once on this thread, and spawns it if it is still pending.
-    pub(super) fn begin_here(&self, mut task: Task) {
+    pub(super) fn start_inline(&self, mut task: Task) {
         let Some(handle) = self.handle() else { return };
         let _runtime = handle.enter();
         // A panic in the handler, or in the destructor of one of its values, ends only the handler.
@@ -86,10 +86,10 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(30);
 
     #[test]
-    fn task_begun_here_continues_on_the_runtime() {
+    fn inline_task_continues_on_the_runtime() {
         let tasks = Tasks::new(Some(1));
         let (threads, seen) = channel();
-        tasks.begin_here(Box::pin(async move {
+        tasks.start_inline(Box::pin(async move {
             let _ = threads.send(std::thread::current().id());
             tokio::time::sleep(Duration::from_millis(20)).await;
             let _ = threads.send(std::thread::current().id());
@@ -104,7 +104,7 @@ mod tests {
         let tasks = Tasks::new(Some(1));
         let (done, ended) = channel();
         tasks.spawn(Box::pin(async { panic!("a faulty handler") }));
-        tasks.begin_here(Box::pin(async { panic!("a faulty handler") }));
+        tasks.start_inline(Box::pin(async { panic!("a faulty handler") }));
         tasks.spawn(Box::pin(async move { done.send(()).expect("the test waits") }));
         assert_eq!(ended.recv_timeout(TIMEOUT), Ok(()));
     }

@@ -1,14 +1,15 @@
-//! Calls in JGroups' own encoding of values.
+//! RPCs in the JGroups value encoding.
 
 use crate::ObjectValue;
 use rgroups_core::wire::{Method, MethodCall};
 
-/// The name or the number of a method.
+/// The name or number that identifies a method.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MethodName {
-    /// By name.
+    /// A method name.
     Named(String),
-    /// By a number that caller and callee have agreed on (`MethodLookup`, `MethodInvoker`).
+    /// A method number that the caller and the target have agreed on (JGroups `MethodLookup` and
+    /// `MethodInvoker`).
     Numbered(i16),
 }
 
@@ -30,9 +31,9 @@ impl From<i16> for MethodName {
     }
 }
 
-/// A class of Java, as the type of a parameter. Java looks for a method with exactly these.
+/// The Java type of a method parameter. JGroups looks up a method by its exact parameter types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are Java's")]
+#[allow(missing_docs, reason = "the variants are named after Java types")]
 #[repr(u8)]
 pub enum JavaClass {
     Boolean = 1,
@@ -55,7 +56,7 @@ pub enum JavaClass {
     ByteArray = 18,
 }
 
-/// A method of a JGroups `RpcDispatcher`, and what it is called with.
+/// A method and its arguments, compatible with a JGroups `RpcDispatcher` (JGroups `MethodCall`).
 ///
 /// ```
 /// use rgroups::ObjectValue;
@@ -74,13 +75,15 @@ pub struct ValueCall {
 }
 
 impl ValueCall {
-    /// A call of this method without arguments, so far.
+    /// Creates a call to `method` with no arguments.
     pub fn new(method: impl Into<MethodName>) -> Self {
         Self { method: method.into(), types: Vec::new(), args: Vec::new() }
     }
 
-    /// With another argument, of the primitive type where there is one: `int` for
-    /// [`ObjectValue::Int`]. Null counts as a string.
+    /// Appends an argument and infers its parameter type.
+    ///
+    /// The primitive type is used where there is one, such as `int` for [`ObjectValue::Int`]. Null
+    /// is typed as `String`.
     #[must_use]
     pub fn arg(self, value: impl Into<ObjectValue>) -> Self {
         let value = value.into();
@@ -94,8 +97,7 @@ impl ValueCall {
             ObjectValue::Float(_) => JavaClass::Float,
             ObjectValue::Double(_) => JavaClass::Double,
             ObjectValue::ByteArray(_) => JavaClass::ByteArray,
-            // Objects of other classes have no place in the table of types: methods that take them
-            // are called by number.
+            // The type table has no entry for other classes. Call methods that take them by number.
             ObjectValue::Null
             | ObjectValue::Str(_)
             | ObjectValue::JavaSerialized(_)
@@ -104,7 +106,7 @@ impl ValueCall {
         self.arg_as(class, value)
     }
 
-    /// With another argument for a parameter of this class.
+    /// Appends an argument with an explicit parameter type.
     #[must_use]
     pub fn arg_as(mut self, class: JavaClass, value: impl Into<ObjectValue>) -> Self {
         self.types.push(class as u8);

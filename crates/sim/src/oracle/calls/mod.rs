@@ -1,5 +1,7 @@
-//! J: calls of methods end in time, with a row for each target that agrees with what happened there;
-//! nobody carries one out twice, and what is answered arrives.
+//! Checks RPCs (J).
+//!
+//! An RPC ends in time, with one result per target that matches the events at that target. No
+//! member executes an RPC twice, and every response arrives.
 
 mod rows;
 
@@ -7,9 +9,9 @@ use super::faults::{Faults, by, is_within};
 use super::transfers::Transfers;
 use super::validity::waits;
 use super::{Conditions, Limit, Violation, primary, tally};
-use crate::cluster::{Errand, has_taken_effect, number};
+use crate::cluster::{RpcBehaviour, has_taken_effect, rpc_index};
 use crate::connections::Incarnation;
-use crate::history::{CallEnd, EventKind, Given, History, MadeCall, Phase};
+use crate::history::{CallEnd, EventKind, History, Phase, ResponseKind, RpcRecord};
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Wait};
 use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, OpId, PrimaryStatus, SendRefusal, Time, Trace, Uuid, View};
@@ -17,20 +19,20 @@ use rows::Ended;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A call, whether it ended or not.
-struct Course<'a> {
+/// An RPC, pending or ended.
+struct Rpc<'a> {
     op: OpId,
-    made: &'a MadeCall,
-    /// Where it was given to the stack.
+    made: &'a RpcRecord,
+    /// The position at which the RPC was submitted to the stack.
     began: usize,
     ended: Option<(usize, &'a CallEnd)>,
 }
 
-/// What was done with the calls, by call and who did it.
+/// The executions and responses of all RPCs, by RPC and target.
 #[derive(Default)]
-struct Work {
-    carried_out: BTreeMap<(OpId, Uuid), Vec<(usize, Uuid)>>,
-    given: BTreeMap<(OpId, Uuid), (usize, Given)>,
+struct Executions {
+    executed: BTreeMap<(OpId, Uuid), Vec<(usize, Uuid)>>,
+    given: BTreeMap<(OpId, Uuid), (usize, ResponseKind)>,
 }
 
 /// Checks J1 to J6.
@@ -39,140 +41,148 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if h.calls.is_empty() {
         return Vec::new();
     }
-    let (courses, work) = read(h);
+    let (rpcs, executions) = read(h);
     let (faults, transfers) = (Faults::of(h), Transfers::of(h));
     let mut found = Vec::new();
-    for course in &courses {
-        found.extend(in_time(h, course, &faults));
-        found.extend(not_after_leaving(h, course));
-        match course.ended {
+    for rpc in &rpcs {
+        found.extend(in_time(h, rpc, &faults));
+        found.extend(not_after_leaving(h, rpc));
+        match rpc.ended {
             Some((to, Ok(outcome))) => {
-                let ended = Ended { course, rows: &outcome.rows, to, transfers: &transfers };
-                found.extend(ended.violations(h, &work));
+                let ended = Ended { rpc, rows: &outcome.rows, to, transfers: &transfers };
+                found.extend(ended.violations(h, &executions));
             }
-            Some((_, result)) => found.extend(refused(h, course, result)),
+            Some((_, result)) => found.extend(refused(h, rpc, result)),
             None => {}
         }
-        found.extend(answered_at_rest(h, c, course));
+        found.extend(completes_at_rest(h, c, rpc));
     }
-    found.extend(at_most_once(h, &courses, &work));
-    found.extend(answers_arrive(h, c, &courses, &work, &faults));
+    found.extend(at_most_once(h, &rpcs, &executions));
+    found.extend(responses_arrive(h, c, &rpcs, &executions, &faults));
     found
 }
 
-fn read(h: &History) -> (Vec<Course<'_>>, Work) {
-    let mut courses: BTreeMap<OpId, Course<'_>> = BTreeMap::new();
-    let mut work = Work::default();
+fn read(h: &History) -> (Vec<Rpc<'_>>, Executions) {
+    let mut rpcs: BTreeMap<OpId, Rpc<'_>> = BTreeMap::new();
+    let mut executions = Executions::default();
     for (i, f) in h.facts.iter().enumerate() {
-        match (&f.what, f.life) {
-            (EventKind::Calls(op), _) => {
-                let made = &h.calls[number(*op) as usize];
-                courses.insert(*op, Course { op: *op, made, began: i, ended: None });
+        match (&f.event, f.incarnation) {
+            (EventKind::RpcStarted(op), _) => {
+                let made = &h.calls[rpc_index(*op) as usize];
+                rpcs.insert(*op, Rpc { op: *op, made, began: i, ended: None });
             }
-            (EventKind::CallEnded(op, result), _) => {
-                if let Some(course) = courses.get_mut(op) {
-                    // Only the first counts; a second one shows as a changed row.
-                    course.ended.get_or_insert((i, result));
+            (EventKind::RpcEnded(op, result), _) => {
+                if let Some(rpc) = rpcs.get_mut(op) {
+                    // Only the first result is checked.
+                    rpc.ended.get_or_insert((i, result));
                 }
             }
-            (EventKind::CarriedOut(op, by), Some(life)) => {
-                work.carried_out.entry((*op, h.id(life))).or_default().push((i, *by));
+            (EventKind::RpcExecuted(op, by), Some(incarnation)) => {
+                executions.executed.entry((*op, h.id(incarnation))).or_default().push((i, *by));
             }
-            (EventKind::AnswersCall(op, _, given), Some(life)) => {
-                work.given.entry((*op, h.id(life))).or_insert((i, *given));
+            (EventKind::RpcResponded(op, _, given), Some(incarnation)) => {
+                executions.given.entry((*op, h.id(incarnation))).or_insert((i, *given));
             }
             _ => {}
         }
     }
-    (courses.into_values().collect(), work)
+    (rpcs.into_values().collect(), executions)
 }
 
-fn violation(h: &History, c: &Course<'_>, invariant: &'static str, text: &str) -> Violation {
-    by(h, invariant, c.made.caller, &format!("call {}: {text}", number(c.op)))
+fn violation(h: &History, c: &Rpc<'_>, invariant: &'static str, text: &str) -> Violation {
+    by(h, invariant, c.made.caller, &format!("RPC {}: {text}", rpc_index(c.op)))
 }
 
-/// J1: no call lasts longer than its time; but who does not run cannot notice.
-fn in_time(h: &History, c: &Course<'_>, faults: &Faults) -> Option<Violation> {
+/// J1: an RPC ends by its deadline, unless the caller is paused.
+fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
     let began = h.facts[c.began].at;
     let ended = match (c.ended, h.end_of(c.made.caller)) {
         (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
         (None, None) => h.facts.last()?.at,
     };
     let late = faults.is_late(h, "J1", c.made.caller, began..ended, c.made.within);
-    let text = || format!("begun at {began}, not over at {ended}, for {:?}", c.made.within);
+    let text =
+        || format!("began at {began}, still pending at {ended}, timeout {:?}", c.made.within);
     late.then(|| violation(h, c, "J1", &text()))
 }
 
-/// J1: whoever left has no calls.
-fn not_after_leaving(h: &History, c: &Course<'_>) -> Option<Violation> {
-    let left = h.facts_of(c.made.caller).find(|(_, f)| matches!(f.what, EventKind::Left { .. }))?.0;
+/// J1: no RPC is pending after its caller has left.
+fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
+    let left =
+        h.facts_of(c.made.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
     let outlives = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
-    outlives.then(|| violation(h, c, "J1", "did not end before its caller had left"))
+    outlives.then(|| violation(h, c, "J1", "still pending when its caller left"))
 }
 
-/// J2: calls are refused to those who are no members any more, or not yet.
-fn refused(h: &History, c: &Course<'_>, result: &CallEnd) -> Option<Violation> {
+/// J2: an RPC is refused only if the caller is not yet or no longer a member, or if PRIMARY refuses
+/// it.
+fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.facts_of(c.made.caller).take_while(|(i, _)| *i <= end);
     let outside = || {
-        known().any(|(_, f)| matches!(f.what, EventKind::LeaveAsked | EventKind::Rejoining(_)))
-            || !known().any(|(i, f)| matches!(f.what, EventKind::View(_)) && i < c.began)
+        known().any(|(_, f)| matches!(f.event, EventKind::LeaveRequested | EventKind::Rejoining(_)))
+            || !known().any(|(i, f)| matches!(f.event, EventKind::View(_)) && i < c.began)
     };
-    let in_minority = |what: &EventKind| {
-        matches!(what, EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }))
+    let in_minority = |event: &EventKind| {
+        matches!(event, EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }))
     };
     let leaves_minority = matches!(result, Err(SendRefusal::Closed))
         && h.primary.minority == Minority::Leave
-        && known().any(|(_, f)| in_minority(&f.what));
-    let sound = match result {
+        && known().any(|(_, f)| in_minority(&f.event));
+    let justified = match result {
         Err(SendRefusal::Closed) => outside(),
         Err(SendRefusal::NotPrimary) => {
-            h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::Primary { .. })))
+            h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })))
         }
         _ => false,
     };
     let limit = leaves_minority.then_some(Limit::LeavingMinority);
-    tally::violates("J2", sound, limit)
-        .then(|| violation(h, c, "J2", &format!("ended with {result:?}")))
+    tally::violates("J2", justified, limit)
+        .then(|| violation(h, c, "J2", &format!("refused without cause: {result:?}")))
 }
 
-/// J5: carried out once at most, for who made it, and only by those whom it was for. A call to
-/// everybody is also for those who join while it is on its way, and a merge brings it to members of
-/// another part; none of them is in the view of its beginning.
-fn at_most_once(h: &History, courses: &[Course<'_>], work: &Work) -> Vec<Violation> {
+/// J5: an RPC is executed at most once, with the right caller, and only by its targets.
+///
+/// An RPC to all members may also reach members that join while it is in flight, and members of
+/// another partition after a merge. Neither are in the view in which the RPC began.
+fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<Violation> {
     let mut found = Vec::new();
-    for course in courses {
-        let views = first_views(h, course);
-        let caller = h.id(course.made.caller);
-        let is_for = |m: Uuid| match &course.made.to {
-            Some(to) => to.contains(&m) || views.iter().any(|v| is_everybody(v, to, caller, m)),
+    for rpc in rpcs {
+        let views = first_views(h, rpc);
+        let caller = h.id(rpc.made.caller);
+        let is_for = |m: Uuid| match &rpc.made.to {
+            Some(to) => {
+                to.contains(&m) || views.iter().any(|v| is_outside_full_view(v, to, caller, m))
+            }
             None => true,
         };
-        for ((_, m), times) in work.carried_out.iter().filter(|((op, _), _)| *op == course.op) {
-            let who = h.name_of(*m);
+        for ((_, m), times) in executions.executed.iter().filter(|((op, _), _)| *op == rpc.op) {
+            let name = h.name_of(*m);
             if tally::violates("J5", times.len() == 1, None) {
-                let text = format!("{who} carried it out {} times", times.len());
-                found.push(violation(h, course, "J5", &text));
+                let text = format!("executed by {name} {} times", times.len());
+                found.push(violation(h, rpc, "J5", &text));
             }
             if !is_for(*m) {
-                found.push(violation(h, course, "J5", &format!("{who} was not called")));
+                found.push(violation(h, rpc, "J5", &format!("executed by non-target {name}")));
             }
-            if times.iter().any(|(_, by)| *by != h.id(course.made.caller)) {
-                found.push(violation(h, course, "J5", &format!("{who} takes it for another's")));
+            if times.iter().any(|(_, by)| *by != h.id(rpc.made.caller)) {
+                found.push(violation(h, rpc, "J5", &format!("{name} saw the wrong caller")));
             }
         }
     }
     found
 }
 
-/// Whether `to` are all members of `view`, or all others, and `m` is none of them.
-fn is_everybody(view: &View, to: &[Uuid], caller: Uuid, m: Uuid) -> bool {
+/// Returns whether `to` lists all members of `view`, with or without the caller, and `m` is outside
+/// that view.
+fn is_outside_full_view(view: &View, to: &[Uuid], caller: Uuid, m: Uuid) -> bool {
     let all = view.members.iter().all(|x| *x == caller || to.contains(x));
     all && to.iter().all(|x| view.contains(*x)) && !view.contains(m)
 }
 
-/// The view in which a call began. What is installed in the same turn may come before or after it.
-fn first_views(h: &History, c: &Course<'_>) -> Vec<Arc<View>> {
+/// Returns the views in which an RPC may have begun. A view that is installed in the same turn may
+/// precede or follow the RPC.
+fn first_views(h: &History, c: &Rpc<'_>) -> Vec<Arc<View>> {
     let (all, began) = (h.views_of(c.made.caller), h.facts[c.began].at);
     let before = all.iter().filter(|(i, _)| *i < c.began).count();
     let mut possible: Vec<Arc<View>> = Vec::new();
@@ -184,29 +194,29 @@ fn first_views(h: &History, c: &Course<'_>) -> Vec<Arc<View>> {
     possible
 }
 
-/// J5: what was answered arrives within the time of a message where nothing disturbs it.
-fn answers_arrive(
+/// J5: in the absence of faults, a response arrives within the delivery bound of a unicast.
+fn responses_arrive(
     h: &History,
     c: &Conditions,
-    courses: &[Course<'_>],
-    work: &Work,
+    rpcs: &[Rpc<'_>],
+    executions: &Executions,
     faults: &Faults,
 ) -> Vec<Violation> {
-    // What was frozen or cut off a moment ago has a backlog.
-    const AFTERMATH: Duration = Duration::from_secs(1);
+    // A member that was recently paused or unreachable has a backlog.
+    const RECOVERY: Duration = Duration::from_secs(1);
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let blocked = waits(h);
-    let by_op: BTreeMap<OpId, &Course<'_>> = courses.iter().map(|c| (c.op, c)).collect();
+    let by_op: BTreeMap<OpId, &Rpc<'_>> = rpcs.iter().map(|c| (c.op, c)).collect();
     let mut found = Vec::new();
-    for ((op, m), (i, _)) in &work.given {
-        let Some(course) = by_op.get(op) else { continue };
-        let (Some(callee), at) = (h.life_of(*m), h.facts[*i].at) else { continue };
+    for ((op, m), (i, _)) in &executions.given {
+        let Some(rpc) = by_op.get(op) else { continue };
+        let (Some(callee), at) = (h.incarnation_of(*m), h.facts[*i].at) else { continue };
         let deadline = at + bounds.delivery(false);
-        let since = Time(at.0.saturating_sub(AFTERMATH.as_nanos() as u64));
-        let Some((to, Ok(outcome))) = course.ended else { continue };
-        let caller = course.made.caller;
+        let since = Time(at.0.saturating_sub(RECOVERY.as_nanos() as u64));
+        let Some((to, Ok(outcome))) = rpc.ended else { continue };
+        let caller = rpc.made.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
-        let over = h.facts[to].at <= deadline || course.made.wait == Wait::None;
+        let ended_early = h.facts[to].at <= deadline || rpc.made.wait == Wait::None;
         let limit =
             (!settled(h, caller, callee, since, deadline)).then_some(Limit::SeparatedMembers);
         let limit = limit.or(held.then_some(Limit::Backpressure));
@@ -216,19 +226,20 @@ fn answers_arrive(
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
         };
-        let heard = outcome.rows.iter().any(|r| r.member == *m && arrived(r));
-        if !heard && (over || !is_within(h, deadline)) {
+        let received = outcome.rows.iter().any(|r| r.member == *m && arrived(r));
+        if !received && (ended_early || !is_within(h, deadline)) {
             continue;
         }
-        if tally::violates("J5/time", heard, limit) {
-            let text = format!("{} answered at {at} and is not heard", h.name_of(*m));
-            found.push(violation(h, course, "J5", &text));
+        if tally::violates("J5/time", received, limit) {
+            let text = format!("the response that {} sent at {at} did not arrive", h.name_of(*m));
+            found.push(violation(h, rpc, "J5", &text));
         }
     }
     found
 }
 
-/// Whether both are members of each other's view, which does not change in this time.
+/// Returns whether `a` and `b` are in each other's view, and neither departs or changes its view
+/// from `from` to `to`.
 fn settled(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) -> bool {
     [(a, b), (b, a)].into_iter().all(|(own, other)| {
         let views = h.views_of(own);
@@ -239,13 +250,17 @@ fn settled(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) ->
     })
 }
 
-/// J5 and, with calls within calls, J6: what is called when all faults are over is answered by all.
-fn answered_at_rest(h: &History, conditions: &Conditions, c: &Course<'_>) -> Option<Violation> {
+/// J5, and J6 for nested RPCs: all targets respond to an RPC that begins after all faults have
+/// ended.
+fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Option<Violation> {
     let rest = h.phase(Phase::FinalRound)?;
-    let invariant = match c.made.errand {
-        Errand::Answer => "J5",
-        Errand::Nest(_) => "J6",
-        Errand::After(_) | Errand::Fail | Errand::Unknown | Errand::Hang => return None,
+    let invariant = match c.made.behaviour {
+        RpcBehaviour::Respond => "J5",
+        RpcBehaviour::Nest(_) => "J6",
+        RpcBehaviour::After(_)
+        | RpcBehaviour::Fail
+        | RpcBehaviour::Unknown
+        | RpcBehaviour::Hang => return None,
     };
     if c.began < rest || c.made.wait != Wait::All || h.phase(Phase::AtRest).is_none() {
         return None;
@@ -261,7 +276,7 @@ fn answered_at_rest(h: &History, conditions: &Conditions, c: &Course<'_>) -> Opt
     let limit = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
     let limit = limit.or(missing.then_some(Limit::IncompleteProvider));
     tally::violates(invariant, all, limit)
-        .then(|| violation(h, c, invariant, "was not answered by all, and nothing disturbs it"))
+        .then(|| violation(h, c, invariant, "lacks responses although no fault was active"))
 }
 
 #[cfg(test)]

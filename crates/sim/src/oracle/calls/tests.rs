@@ -1,8 +1,8 @@
-//! Histories that are right, and wrong in one thing.
+//! Tests of the RPC oracle, with histories that are correct or have exactly one defect.
 
-use super::super::made::*;
+use super::super::fixtures::*;
 use super::*;
-use crate::cluster::{call_of, value};
+use crate::cluster::{rpc_op, value};
 use rgroups_core::services::rpc::{CallOutcome, Unreachable};
 use std::sync::Arc;
 
@@ -21,24 +21,24 @@ fn call_with(
     from: Incarnation,
     to: Option<&[Incarnation]>,
     wait: Wait,
-    e: Errand,
+    e: RpcBehaviour,
 ) -> OpId {
-    let op = call_of(h.calls.len());
+    let op = rpc_op(h.calls.len());
     let to = to.map(|to| to.iter().map(|l| id(*l)).collect());
-    let made = MadeCall { caller: from, to, wait, within: WITHIN, errand: e, nested_in: None };
+    let made = RpcRecord { caller: from, to, wait, within: WITHIN, behaviour: e, nested_in: None };
     h.calls.push(made);
-    push(h, from, EventKind::Calls(op));
+    push(h, from, EventKind::RpcStarted(op));
     op
 }
 
 fn call(h: &mut History, from: Incarnation, to: Option<&[Incarnation]>, wait: Wait) -> OpId {
-    call_with(h, from, to, wait, Errand::Answer)
+    call_with(h, from, to, wait, RpcBehaviour::Respond)
 }
 
-fn carry_out(h: &mut History, at: Incarnation, op: OpId, given: Given) {
-    let caller = id(h.calls[number(op) as usize].caller);
-    push(h, at, EventKind::CarriedOut(op, caller));
-    push(h, at, EventKind::AnswersCall(op, caller, given));
+fn execute(h: &mut History, at: Incarnation, op: OpId, given: ResponseKind) {
+    let caller = id(h.calls[rpc_index(op) as usize].caller);
+    push(h, at, EventKind::RpcExecuted(op, caller));
+    push(h, at, EventKind::RpcResponded(op, caller, given));
 }
 
 fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Incarnation, Status)]) {
@@ -47,9 +47,9 @@ fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Incarnation, Status)
         status: status.clone(),
     };
     let outcome = CallOutcome { rows: rows.iter().map(row).collect() };
-    let caller = h.calls[number(op) as usize].caller;
-    let what = EventKind::CallEnded(op, Ok(outcome));
-    push_at(h, moment, Some(caller), what);
+    let caller = h.calls[rpc_index(op) as usize].caller;
+    let event = EventKind::RpcEnded(op, Ok(outcome));
+    push_at(h, moment, Some(caller), event);
 }
 
 fn end(h: &mut History, op: OpId, rows: &[(Incarnation, Status)]) {
@@ -61,108 +61,108 @@ fn answered(op: OpId, by: Incarnation) -> (Incarnation, Status) {
     (by, Status::Answered(value(op, id(by))))
 }
 
-const LATE: Status = Status::TimedOut { sent: true };
+const TIMED_OUT: Status = Status::TimedOut { sent: true };
 
 #[test]
-fn a_call_that_all_answer_breaks_nothing() {
+fn rpc_with_all_responses_passes() {
     let mut h = together();
     let op = call(&mut h, A, None, Wait::All);
     for l in [A, B, C] {
-        carry_out(&mut h, l, op, Given::Value);
+        execute(&mut h, l, op, ResponseKind::Value);
     }
     end(&mut h, op, &[A, B, C].map(|l| answered(op, l)));
     assert!(check(&h, &conditions()).is_empty());
 }
 
 #[test]
-fn a_call_that_outlives_its_deadline_breaks_j1() {
-    for (ended, breaks) in [(2, false), (3, true)] {
+fn late_rpc_violates_j1() {
+    for (ended, violates) in [(2, false), (3, true)] {
         let mut h = together();
         let op = call(&mut h, A, Some(&[B]), Wait::All);
-        end_at(&mut h, at(ended), op, &[(B, LATE)]);
-        assert_eq!(found(&h) == ["J1"], breaks, "{ended} s");
+        end_at(&mut h, at(ended), op, &[(B, TIMED_OUT)]);
+        assert_eq!(found(&h) == ["J1"], violates, "{ended} s");
     }
 }
 
 #[test]
-fn a_call_of_a_process_that_is_slow_since_its_predecessor_may_be_late_by_two_turns() {
-    for (late, breaks) in [(380, false), (700, true)] {
+fn rpc_on_a_slow_host_may_be_two_turns_late() {
+    for (late, violates) in [(380, false), (700, true)] {
         let mut h = together();
         let again = Incarnation(3);
         push(&mut h, A, EventKind::Slowed(Duration::from_millis(200)));
-        h.add_life(crate::network::Host(A.0), "A.2".into(), id(again));
+        h.add_incarnation(crate::network::Host(A.0), "A.2".into(), id(again));
         install(&mut h, again, 4, again, &[again, B]);
         let op = call(&mut h, again, Some(&[B]), Wait::All);
-        end_at(&mut h, at(2) + Duration::from_millis(late), op, &[(B, LATE)]);
-        assert_eq!(found(&h).contains(&"J1"), breaks, "{late} ms");
+        end_at(&mut h, at(2) + Duration::from_millis(late), op, &[(B, TIMED_OUT)]);
+        assert_eq!(found(&h).contains(&"J1"), violates, "{late} ms");
     }
 }
 
 #[test]
-fn a_call_that_never_ends_breaks_j1_unless_its_caller_dies_or_is_frozen() {
+fn pending_rpc_of_a_running_caller_violates_j1() {
     let frozen = EventKind::Frozen(true);
-    for (what, breaks) in [
+    for (event, violates) in [
         (EventKind::Network("on".into()), true),
         (EventKind::Died { power_off: false }, false),
         (frozen, false),
     ] {
         let mut h = together();
         call(&mut h, A, Some(&[B]), Wait::All);
-        push_at(&mut h, at(1), Some(A), what);
+        push_at(&mut h, at(1), Some(A), event);
         push_at(&mut h, at(9), None, EventKind::Network("on".into()));
-        assert_eq!(found(&h) == ["J1"], breaks);
+        assert_eq!(found(&h) == ["J1"], violates);
     }
 }
 
 #[test]
-fn a_call_that_outlives_the_leave_of_its_caller_breaks_j1() {
+fn rpc_pending_after_leave_violates_j1() {
     let mut h = together();
     call(&mut h, A, Some(&[B]), Wait::All);
-    push(&mut h, A, EventKind::LeaveAsked);
+    push(&mut h, A, EventKind::LeaveRequested);
     push(&mut h, A, EventKind::Left { confirmed: true });
     assert_eq!(found(&h), ["J1"]);
 }
 
 #[test]
-fn a_row_that_says_what_did_not_happen_breaks_j2() {
-    let error = |words: &str| Status::Failed(Failure::Error { class: None, message: words.into() });
-    let stranger = Status::Unreachable(Unreachable::NotMember);
+fn wrong_target_status_violates_j2() {
+    let error = |text: &str| Status::Failed(Failure::Error { class: None, message: text.into() });
+    let non_member = Status::Unreachable(Unreachable::NotMember);
     let unsent = Status::TimedOut { sent: false };
-    let of_c = Status::Answered(value(call_of(0), id(C)));
-    let own = answered(call_of(0), B).1;
-    for (given, status, when, right) in [
-        (Some(Given::Value), own.clone(), 0, true),
+    let of_c = Status::Answered(value(rpc_op(0), id(C)));
+    let own = answered(rpc_op(0), B).1;
+    for (given, status, when, valid) in [
+        (Some(ResponseKind::Value), own.clone(), 0, true),
         (None, own.clone(), 0, false),
-        (Some(Given::Error), own, 0, false),
-        (Some(Given::Value), of_c, 0, false),
-        (Some(Given::Error), error("asked for"), 0, true),
-        (Some(Given::Error), error("else"), 0, false),
+        (Some(ResponseKind::Error), own, 0, false),
+        (Some(ResponseKind::Value), of_c, 0, false),
+        (Some(ResponseKind::Error), error("asked for"), 0, true),
+        (Some(ResponseKind::Error), error("else"), 0, false),
         (None, error("asked for"), 0, false),
-        (Some(Given::Value), Status::Failed(Failure::Overloaded), 0, false),
-        (Some(Given::NoSuchMethod), Status::NoSuchMethod, 0, true),
+        (Some(ResponseKind::Value), Status::Failed(Failure::Overloaded), 0, false),
+        (Some(ResponseKind::NoSuchMethod), Status::NoSuchMethod, 0, true),
         (None, Status::NoSuchMethod, 0, false),
         (None, Status::Left, 0, false),
-        (None, stranger, 0, false),
+        (None, non_member, 0, false),
         (None, Status::Unreachable(Unreachable::OnlyValues), 0, false),
-        (None, LATE, 1, false),
-        (None, LATE, 2, true),
+        (None, TIMED_OUT, 1, false),
+        (None, TIMED_OUT, 2, true),
         (None, unsent.clone(), 2, true),
-        (Some(Given::Value), unsent, 2, false),
+        (Some(ResponseKind::Value), unsent, 2, false),
     ] {
         let mut h = together();
         let op = call(&mut h, A, Some(&[B]), Wait::All);
-        given.into_iter().for_each(|g| carry_out(&mut h, B, op, g));
+        given.into_iter().for_each(|g| execute(&mut h, B, op, g));
         let moment = if when == 0 { now(&h) } else { at(when) };
         end_at(&mut h, moment, op, &[(B, status.clone())]);
-        assert_eq!(found(&h).is_empty(), right, "{given:?} {status:?}");
-        assert!(right || found(&h).contains(&"J2"));
+        assert_eq!(found(&h).is_empty(), valid, "{given:?} {status:?}");
+        assert!(valid || found(&h).contains(&"J2"));
     }
 }
 
 #[test]
-fn rows_of_others_twice_or_missing_break_j2() {
+fn wrong_duplicate_or_missing_targets_violate_j2() {
     let rows = |of: &[Incarnation], op| of.iter().map(|l| answered(op, *l)).collect::<Vec<_>>();
-    for (to, of, right) in [
+    for (to, of, valid) in [
         (None, [A, B, C].as_slice(), true),
         (None, &[A, B], false),
         (None, &[A, B, C, C], false),
@@ -173,31 +173,32 @@ fn rows_of_others_twice_or_missing_break_j2() {
     ] {
         let mut h = together();
         let op = call(&mut h, A, to, Wait::All);
-        of.iter().for_each(|l| carry_out(&mut h, *l, op, Given::Value));
+        of.iter().for_each(|l| execute(&mut h, *l, op, ResponseKind::Value));
         end(&mut h, op, &rows(of, op));
-        assert_eq!(found(&h).contains(&"J2"), !right, "{to:?} {of:?}");
+        assert_eq!(found(&h).contains(&"J2"), !valid, "{to:?} {of:?}");
     }
 }
 
 #[test]
-fn a_refusal_to_a_member_breaks_j2_and_one_to_who_leaves_does_not() {
+fn refused_rpc_violates_j2_unless_caller_is_leaving() {
     for leaves in [true, false] {
         let mut h = together();
         if leaves {
-            push(&mut h, A, EventKind::LeaveAsked);
+            push(&mut h, A, EventKind::LeaveRequested);
         }
         let op = call(&mut h, A, None, Wait::All);
         let why = Err(SendRefusal::Closed);
-        push(&mut h, A, EventKind::CallEnded(op, why));
+        push(&mut h, A, EventKind::RpcEnded(op, why));
         assert_eq!(found(&h).is_empty(), leaves);
     }
 }
 
-/// A calls B and C; C answers and B is out in the next view.
+/// A sends an RPC to B and C. C responds, and the next view removes B or, with `merge`, brings it
+/// back from another partition.
 fn without_b(merge: bool) -> (History, OpId) {
     let mut h = together();
     let op = call(&mut h, A, Some(&[B, C]), Wait::All);
-    carry_out(&mut h, C, op, Given::Value);
+    execute(&mut h, C, op, ResponseKind::Value);
     if merge {
         let mut merged = view(5, A, &[A, C, B]);
         merged.subgroups = vec![view(3, A, &[A, C]), view(3, B, &[B])].into();
@@ -209,28 +210,28 @@ fn without_b(merge: bool) -> (History, OpId) {
 }
 
 #[test]
-fn a_target_that_is_awaited_though_it_left_breaks_j3() {
+fn awaiting_a_departed_target_violates_j3() {
     for merge in [false, true] {
-        for (status, when) in [(Status::Left, 1), (LATE, 2)] {
+        for (status, when) in [(Status::Left, 1), (TIMED_OUT, 2)] {
             let (mut h, op) = without_b(merge);
             end_at(&mut h, at(when), op, &[(B, status.clone()), answered(op, C)]);
-            let right = status == Status::Left;
-            assert_eq!(found(&h), if right { vec![] } else { vec!["J3"] }, "{status:?}");
+            let valid = status == Status::Left;
+            assert_eq!(found(&h), if valid { vec![] } else { vec!["J3"] }, "{status:?}");
         }
     }
 }
 
 #[test]
-fn an_answer_after_the_view_without_its_member_breaks_j3() {
+fn response_after_exclusion_violates_j3() {
     let (mut h, op) = without_b(false);
     push_at(&mut h, at(1), None, EventKind::Network("on".into()));
-    carry_out(&mut h, B, op, Given::Value);
+    execute(&mut h, B, op, ResponseKind::Value);
     end(&mut h, op, &[answered(op, B), answered(op, C)]);
     assert_eq!(found(&h), ["J3"]);
 }
 
 #[test]
-fn a_call_that_goes_on_when_all_have_left_breaks_j3() {
+fn rpc_outliving_all_targets_violates_j3() {
     let mut h = together();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     install(&mut h, A, 4, A, &[A, C]);
@@ -239,21 +240,21 @@ fn a_call_that_goes_on_when_all_have_left_breaks_j3() {
 }
 
 #[test]
-fn a_call_that_an_error_ends_early_breaks_j4() {
-    for (wait, given, right) in [
-        (Wait::First, [Given::Value, Given::Error], true),
-        (Wait::First, [Given::Error, Given::Error], false),
-        (Wait::Majority, [Given::Value, Given::Value], true),
-        (Wait::Majority, [Given::Value, Given::Error], false),
-        (Wait::All, [Given::Value, Given::Value], false),
+fn rpc_ended_early_by_an_error_violates_j4() {
+    for (wait, given, valid) in [
+        (Wait::First, [ResponseKind::Value, ResponseKind::Error], true),
+        (Wait::First, [ResponseKind::Error, ResponseKind::Error], false),
+        (Wait::Majority, [ResponseKind::Value, ResponseKind::Value], true),
+        (Wait::Majority, [ResponseKind::Value, ResponseKind::Error], false),
+        (Wait::All, [ResponseKind::Value, ResponseKind::Value], false),
     ] {
         let mut h = together();
         let op = call(&mut h, A, None, wait);
         let mut rows = Vec::new();
         for (l, g) in [A, B].into_iter().zip(given) {
-            carry_out(&mut h, l, op, g);
+            execute(&mut h, l, op, g);
             rows.push(match g {
-                Given::Value => answered(op, l),
+                ResponseKind::Value => answered(op, l),
                 _ => {
                     let message = "asked for".into();
                     (l, Status::Failed(Failure::Error { class: None, message }))
@@ -262,33 +263,33 @@ fn a_call_that_an_error_ends_early_breaks_j4() {
         }
         rows.push((C, Status::NotAwaited));
         end(&mut h, op, &rows);
-        assert_eq!(found(&h), if right { vec![] } else { vec!["J4"] }, "{wait:?} {given:?}");
+        assert_eq!(found(&h), if valid { vec![] } else { vec!["J4"] }, "{wait:?} {given:?}");
     }
 }
 
 #[test]
-fn a_call_that_is_carried_out_twice_breaks_j5() {
+fn duplicate_execution_violates_j5() {
     let mut h = together();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
-    carry_out(&mut h, B, op, Given::Value);
-    carry_out(&mut h, B, op, Given::Value);
+    execute(&mut h, B, op, ResponseKind::Value);
+    execute(&mut h, B, op, ResponseKind::Value);
     end(&mut h, op, &[answered(op, B)]);
     assert_eq!(found(&h), ["J5"]);
 }
 
 #[test]
-fn a_call_that_is_carried_out_by_who_was_not_called_breaks_j5() {
+fn execution_by_non_target_violates_j5() {
     let mut h = together();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
-    carry_out(&mut h, B, op, Given::Value);
-    carry_out(&mut h, C, op, Given::Value);
+    execute(&mut h, B, op, ResponseKind::Value);
+    execute(&mut h, C, op, ResponseKind::Value);
     end(&mut h, op, &[answered(op, B)]);
     assert_eq!(found(&h), ["J5"]);
 }
 
 #[test]
-fn a_joiner_may_carry_out_what_everybody_is_called_for_and_nothing_else() {
-    for (to, right) in [
+fn joining_member_may_execute_only_rpcs_to_all() {
+    for (to, valid) in [
         (None, true),
         (Some([A, B].as_slice()), true),
         (Some(&[B]), true),
@@ -300,52 +301,52 @@ fn a_joiner_may_carry_out_what_everybody_is_called_for_and_nothing_else() {
             install(&mut h, l, 3, A, &[A, B]);
         }
         let op = call(&mut h, A, to, Wait::None);
-        carry_out(&mut h, C, op, Given::Value);
-        let stranger = (C, Status::Unreachable(Unreachable::NotMember));
+        execute(&mut h, C, op, ResponseKind::Value);
+        let non_member = (C, Status::Unreachable(Unreachable::NotMember));
         let rows: Vec<(Incarnation, Status)> = to
             .unwrap_or(&[A, B])
             .iter()
             .map(|l| match *l {
-                C => stranger.clone(),
+                C => non_member.clone(),
                 l => (l, Status::NotAwaited),
             })
             .collect();
         end(&mut h, op, &rows);
-        assert_eq!(found(&h).is_empty(), right, "{to:?}");
+        assert_eq!(found(&h).is_empty(), valid, "{to:?}");
     }
 }
 
 #[test]
-fn an_answer_that_is_not_heard_breaks_j5() {
-    for (given_after, breaks) in [(Duration::ZERO, true), (Duration::from_secs(11), false)] {
+fn lost_response_violates_j5() {
+    for (given_after, violates) in [(Duration::ZERO, true), (Duration::from_secs(11), false)] {
         let mut h = together();
         let began = at(20);
         push_at(&mut h, began, None, EventKind::Network("on".into()));
         let op = call(&mut h, A, Some(&[B]), Wait::All);
         h.calls[0].within = Duration::from_secs(20);
         push_at(&mut h, began + given_after, None, EventKind::Network("on".into()));
-        carry_out(&mut h, B, op, Given::Value);
-        end_at(&mut h, at(40), op, &[(B, LATE)]);
-        assert_eq!(found(&h) == ["J5"], breaks, "{given_after:?}");
+        execute(&mut h, B, op, ResponseKind::Value);
+        end_at(&mut h, at(40), op, &[(B, TIMED_OUT)]);
+        assert_eq!(found(&h) == ["J5"], violates, "{given_after:?}");
     }
 }
 
 #[test]
-fn a_call_that_is_not_answered_at_rest_breaks_j5() {
-    assert_eq!(unanswered_at_rest(Errand::Answer), ["J5"]);
-    assert!(unanswered_at_rest(Errand::Hang).is_empty());
+fn missing_response_at_rest_violates_j5() {
+    assert_eq!(unanswered_at_rest(RpcBehaviour::Respond), ["J5"]);
+    assert!(unanswered_at_rest(RpcBehaviour::Hang).is_empty());
 }
 
 #[test]
-fn a_call_within_a_call_that_is_not_answered_at_rest_breaks_j6() {
-    assert_eq!(unanswered_at_rest(Errand::Nest(2)), ["J6"]);
+fn missing_nested_response_at_rest_violates_j6() {
+    assert_eq!(unanswered_at_rest(RpcBehaviour::Nest(2)), ["J6"]);
 }
 
-fn unanswered_at_rest(errand: Errand) -> Vec<&'static str> {
+fn unanswered_at_rest(behaviour: RpcBehaviour) -> Vec<&'static str> {
     let mut h = together();
     phase(&mut h, Phase::FinalRound);
-    let op = call_with(&mut h, A, Some(&[B]), Wait::All, errand);
-    end_at(&mut h, at(2), op, &[(B, LATE)]);
+    let op = call_with(&mut h, A, Some(&[B]), Wait::All, behaviour);
+    end_at(&mut h, at(2), op, &[(B, TIMED_OUT)]);
     phase(&mut h, Phase::AtRest);
     found(&h)
 }

@@ -1,4 +1,4 @@
-//! What applications sent and which views were installed, as far as it concerns the account of a pair.
+//! Derives the cost of application messages and the start of credit accounts from the history.
 
 use super::super::Conditions;
 use super::meter::COST_FLOOR;
@@ -18,10 +18,12 @@ impl<'a> Ledger<'a> {
     pub(super) fn new(h: &'a History, c: &Conditions) -> Self {
         let mut sent: BTreeMap<Incarnation, BTreeSet<MessageId>> = BTreeMap::new();
         for f in &h.facts {
-            match (&f.what, f.life) {
-                (EventKind::Sent(m), Some(life)) => sent.entry(life).or_default().insert(*m),
-                (EventKind::Resolved(m, OpResult::Refused(_)), Some(life)) => {
-                    sent.entry(life).or_default().remove(m)
+            match (&f.event, f.incarnation) {
+                (EventKind::Sent(m), Some(incarnation)) => {
+                    sent.entry(incarnation).or_default().insert(*m)
+                }
+                (EventKind::Resolved(m, OpResult::Refused(_)), Some(incarnation)) => {
+                    sent.entry(incarnation).or_default().remove(m)
                 }
                 _ => continue,
             };
@@ -29,7 +31,8 @@ impl<'a> Ledger<'a> {
         Self { h, frag_size: c.frag_size, sent }
     }
 
-    /// The most that the messages of `sender` to `receiver` can have cost in this pool.
+    /// Returns the maximum total cost of the messages from `sender` to `receiver` in `pool`, in
+    /// bytes.
     pub(super) fn total(&self, pool: Pool, sender: Incarnation, receiver: Uuid) -> u64 {
         let to_self = self.h.id(sender) == receiver;
         let all = self.sent.get(&sender).into_iter().flatten().map(|m| self.h.message(*m));
@@ -41,7 +44,7 @@ impl<'a> Ledger<'a> {
         addressed.map(|m| self.cost(m.size as u64)).sum()
     }
 
-    /// What a message costs: its fragments cost the floor at least.
+    /// Returns the cost of a message of `size` bytes. Each fragment costs at least [`COST_FLOOR`].
     fn cost(&self, size: u64) -> u64 {
         if size <= self.frag_size {
             return size.max(COST_FLOOR);
@@ -53,20 +56,26 @@ impl<'a> Ledger<'a> {
     }
 }
 
-/// Whether the account with `peer` begins with the view `now`, when `before` was the one before:
-/// the peer is new, or the two come from different partitions.
+/// Returns whether the account with `peer` begins with the view `now`, which follows `before`: the
+/// peer is new, or the two members come from different partitions.
 pub(super) fn begins(before: Option<&View>, now: &View, local: Uuid, peer: Uuid) -> bool {
     let known = before.is_some_and(|v| v.contains(peer)) && now.together(local, peer);
     now.contains(peer) && !known
 }
 
-/// When the account of `life` with `peer` last began before the position `until`.
-pub(super) fn beginning(h: &History, life: Incarnation, peer: Uuid, until: usize) -> Option<Time> {
-    let views = h.views_of(life);
+/// Returns the time at which this incarnation's account with `peer` last began before the position
+/// `until`.
+pub(super) fn beginning(
+    h: &History,
+    incarnation: Incarnation,
+    peer: Uuid,
+    until: usize,
+) -> Option<Time> {
+    let views = h.views_of(incarnation);
     let mut before: Option<&View> = None;
     let mut begun = None;
     for (i, v) in views.iter().take_while(|(i, _)| *i < until) {
-        if begins(before, v, h.id(life), peer) {
+        if begins(before, v, h.id(incarnation), peer) {
             begun = Some(h.facts[*i].at);
         }
         before = Some(v);

@@ -1,7 +1,8 @@
-//! The traffic that passed flow control at both ends of each account.
+//! Measures the traffic that passed flow control at both ends of each account.
 //!
-//! It includes RPCs, states and the messages of total order, whose sizes applications do not know. All
-//! events of one turn have the same time, so an account's first turn counts as both before and after it.
+//! The traffic includes RPCs, states and total order messages, whose sizes applications do not
+//! know. All events of one turn have the same time, so an account's first turn counts as both
+//! before and after the start of the account.
 
 use super::super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -11,7 +12,7 @@ use rgroups_core::wire::ProtId;
 use rgroups_core::{Pool, Time, Trace, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The minimum cost of a message between rgroups members.
+/// The minimum cost of a message between rgroups members, in bytes.
 pub(super) const COST_FLOOR: u64 = 128;
 
 /// The protocols that wrap application data in messages of their own.
@@ -29,48 +30,52 @@ const PASSIVE: [ProtId; 2] = [ProtId::FRAG2, ProtId::RSVP];
 
 /// A message or fragment at one end of an account.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Passage {
+pub(super) struct Charge {
     pub(super) at: Time,
     pub(super) cost: u64,
 }
 
 #[derive(Debug)]
 struct Departure<'a> {
-    passage: Passage,
+    charge: Charge,
     message: &'a Admitted,
-    /// It belongs to one of the [`CARRIERS`].
+    /// Whether the message belongs to one of the [`CARRIERS`].
     wrapped: bool,
 }
 
-/// All passages of a run.
+/// All metered traffic of a run.
 #[derive(Debug)]
 pub(super) struct Meter<'a> {
     h: &'a History,
-    /// By sender and destination.
+    /// Admitted messages, by sender and destination.
     departures: BTreeMap<(Incarnation, Option<Uuid>), Vec<Departure<'a>>>,
-    /// By pool, sender and receiver.
-    arrivals: BTreeMap<(Pool, Uuid, Incarnation), Vec<Passage>>,
+    /// Counted messages, by pool, sender and receiver.
+    arrivals: BTreeMap<(Pool, Uuid, Incarnation), Vec<Charge>>,
 }
 
 impl<'a> Meter<'a> {
     pub(super) fn new(h: &'a History) -> Self {
         let mut meter = Self { h, departures: BTreeMap::new(), arrivals: BTreeMap::new() };
         // Only the first fragment carries the headers of the whole message.
-        let mut wrapped_wholes = BTreeSet::new();
+        let mut wrapped_ids = BTreeSet::new();
         for f in &h.metered {
-            let Some(life) = f.life else { continue };
-            let passage = |bytes: u64| Passage { at: f.at, cost: bytes.max(COST_FLOOR) };
-            match &f.what {
+            let Some(incarnation) = f.incarnation else { continue };
+            let charge = |bytes: u64| Charge { at: f.at, cost: bytes.max(COST_FLOOR) };
+            match &f.event {
                 EventKind::Trace(Trace::Admitted(message)) => {
-                    let whole = message.fragment_of.map(|id| (life, id));
+                    let whole = message.fragment_of.map(|id| (incarnation, id));
                     let wrapped = message.headers.iter().any(|id| CARRIERS.contains(id))
-                        || whole.is_some_and(|whole| wrapped_wholes.contains(&whole));
-                    wrapped_wholes.extend(whole.filter(|_| wrapped));
-                    let departure = Departure { passage: passage(message.bytes), message, wrapped };
-                    meter.departures.entry((life, message.to)).or_default().push(departure);
+                        || whole.is_some_and(|whole| wrapped_ids.contains(&whole));
+                    wrapped_ids.extend(whole.filter(|_| wrapped));
+                    let departure = Departure { charge: charge(message.bytes), message, wrapped };
+                    meter.departures.entry((incarnation, message.to)).or_default().push(departure);
                 }
                 EventKind::Trace(Trace::Counted { from, pool, bytes }) => {
-                    meter.arrivals.entry((*pool, *from, life)).or_default().push(passage(*bytes));
+                    meter
+                        .arrivals
+                        .entry((*pool, *from, incarnation))
+                        .or_default()
+                        .push(charge(*bytes));
                 }
                 _ => {}
             }
@@ -90,45 +95,48 @@ impl<'a> Meter<'a> {
         all.filter(move |d| d.message.loopback || !needs_loopback)
     }
 
-    /// What `from` sent that `to` can receive, whether or not it had an account for `to` then.
+    /// Returns the messages from `from` that `to` can receive, whether or not `from` had an account
+    /// for `to` at the time.
     pub(super) fn sent(
         &self,
         pool: Pool,
         from: Incarnation,
         to: Uuid,
-    ) -> impl Iterator<Item = Passage> {
-        self.departures(pool, from, to).map(|d| d.passage)
+    ) -> impl Iterator<Item = Charge> {
+        self.departures(pool, from, to).map(|d| d.charge)
     }
 
-    /// The part of [`Meter::sent`] that does not belong to RPCs, states or total order.
+    /// Returns the part of [`Meter::sent`] that does not belong to RPCs, states or total order.
     pub(super) fn plain(
         &self,
         pool: Pool,
         from: Incarnation,
         to: Uuid,
-    ) -> impl Iterator<Item = Passage> {
-        self.departures(pool, from, to).filter(|d| !d.wrapped).map(|d| d.passage)
+    ) -> impl Iterator<Item = Charge> {
+        self.departures(pool, from, to).filter(|d| !d.wrapped).map(|d| d.charge)
     }
 
-    /// What `to` counted in any of its accounts for `from`.
+    /// Returns the messages that `to` counted in any of its accounts for `from`.
     pub(super) fn counted(
         &self,
         pool: Pool,
         from: Uuid,
         to: Incarnation,
-    ) -> impl Iterator<Item = Passage> {
+    ) -> impl Iterator<Item = Charge> {
         self.arrivals.get(&(pool, from, to)).into_iter().flatten().copied()
     }
 
     /// E6: only application data passes flow control.
     pub(super) fn protocol_traffic(&self) -> Vec<Violation> {
         let mut found = Vec::new();
-        for ((life, _), departures) in &self.departures {
-            for Departure { passage, message, .. } in departures {
+        for ((incarnation, _), departures) in &self.departures {
+            for Departure { charge, message, .. } in departures {
                 let known = |id: &ProtId| CARRIERS.contains(id) || PASSIVE.contains(id);
                 if tally::violates("E6/message", message.headers.iter().all(known), None) {
-                    let (who, at, headers) = (self.h.name(*life), passage.at, &message.headers);
-                    let text = format!("{who} at {at}: a message of {headers:?} cost credit");
+                    let (name, at, headers) =
+                        (self.h.name(*incarnation), charge.at, &message.headers);
+                    let text =
+                        format!("{name} at {at}: a message with headers {headers:?} used credit");
                     found.push(Violation::new("E6", text));
                 }
             }
@@ -137,7 +145,7 @@ impl<'a> Meter<'a> {
     }
 }
 
-/// The total cost of the passages from `first` to `last`, inclusive.
-pub(super) fn cost_between(all: impl Iterator<Item = Passage>, first: Time, last: Time) -> u64 {
+/// Returns the total cost of the messages from time `first` to `last`, inclusive.
+pub(super) fn cost_between(all: impl Iterator<Item = Charge>, first: Time, last: Time) -> u64 {
     all.filter(|p| (first..=last).contains(&p.at)).map(|p| p.cost).sum()
 }

@@ -1,4 +1,5 @@
-//! E: flow control. Credits stay within their bounds, and so does what waits at a receiver.
+//! Checks flow control (E): credit stays within its bounds, and so does the data queued at a
+//! receiver.
 
 mod epochs;
 mod grants;
@@ -20,14 +21,14 @@ use rgroups_core::{Pool, Time, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Checks E1, E5, E7 and E9, and at rest E2 (no more credit than there is), E3, E4 (and no less) and
-/// E6 (only messages of applications cost any).
+/// Checks E1, E5, E6 (only application messages use credit), E7 and E9. At rest, also checks E2 (no
+/// credit is duplicated), E3 and E4 (no credit is lost).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     for f in &h.facts {
-        if let (Some(life), EventKind::Credits(pool, accounts)) = (f.life, &f.what) {
-            found.extend(within_bounds(h, c, life, *pool, accounts, f.at));
+        if let (Some(incarnation), EventKind::Credits(pool, accounts)) = (f.incarnation, &f.event) {
+            found.extend(within_bounds(h, c, incarnation, *pool, accounts, f.at));
         }
     }
     found.extend(receiver_memory(h, c));
@@ -35,7 +36,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(meter.protocol_traffic());
     let (grants, unpaired) = grants::pair_up(h);
     found.extend(unpaired);
-    found.extend(grants::of_strangers(h));
+    found.extend(grants::from_non_members(h));
     found.extend(epochs::check(h, &meter));
     if let Some(rest) = h.phase(Phase::AtRest) {
         found.extend(at_rest(h, &Ledger::new(h, c), &meter, &grants, rest));
@@ -43,24 +44,25 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// E1.
+/// E1: the balance of each account stays within its bounds.
 fn within_bounds(
     h: &History,
     c: &Conditions,
-    life: Incarnation,
+    incarnation: Incarnation,
     pool: Pool,
     accounts: &[CreditAccount],
     at: Time,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for a in accounts {
-        // A regular and an out-of-band message may wait at the head of their lines.
+        // A regular and an out-of-band message may each wait at the head of their queue.
         let lowest = -2 * i64::try_from(c.largest_message.max(a.max)).unwrap_or(i64::MAX / 2);
         let too_much = a.balance > a.max || a.shown > a.balance as i64;
         if tally::violates("E1", !too_much && a.shown >= lowest, None) {
-            let (who, peer) = (h.name(life), h.name_of(a.peer));
+            let (name, peer) = (h.name(incarnation), h.name_of(a.peer));
             let text = format!(
-                "{who} for {peer} at {at} ({pool:?}): balance {}, shown {}, max {}",
+                "account of {name} for {peer} ({pool:?}) is out of bounds at {at}: \
+                 balance {}, shown {}, max {}",
                 a.balance, a.shown, a.max
             );
             found.push(Violation::new("E1", text));
@@ -69,24 +71,25 @@ fn within_bounds(
     found
 }
 
-/// E7: undelivered bytes of one sender: both pools and one message in each, and as much again in
-/// the first view of a pair or while the receiver's own calls wait.
+/// E7: the unread bytes of one sender are bounded by the credit of both pools plus one message in
+/// each. The bound is doubled for the first view of a pair and for the time in which the receiver's
+/// own operations wait.
 fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
     const POOLS: u64 = 2;
     let limit = |from| POOLS * 2 * (c.max_credits + c.largest_message) + h.no_fc_bytes(from);
     let samples = exclusions::unread(h).into_iter();
     let over = samples
         .filter(|(.., from, bytes, exempt)| tally::violates("E7", *bytes <= limit(*from), *exempt));
-    over.map(|(i, life, from, bytes, _)| {
+    over.map(|(i, incarnation, from, bytes, _)| {
         let limit = limit(from);
-        let (who, from, at) = (h.name(life), h.name_of(from), h.facts[i].at);
-        let text = format!("{who} at {at}: {bytes} unread bytes of {from}, limit {limit}");
+        let (name, from, at) = (h.name(incarnation), h.name_of(from), h.facts[i].at);
+        let text = format!("{name} at {at}: {bytes} unread bytes from {from}, limit {limit}");
         Violation::new("E7", text)
     })
     .collect()
 }
 
-/// E2, E3, E4 and E6, with the first sample of everybody after the start of rest.
+/// Checks E2, E3, E4 and E6 against the first sample that each member takes at rest.
 fn at_rest(
     h: &History,
     ledger: &Ledger<'_>,
@@ -97,44 +100,47 @@ fn at_rest(
     let mut found = Vec::new();
     let mut accounts: BTreeMap<(Pool, Incarnation, Incarnation), CreditAccount> = BTreeMap::new();
     let mut sampled: BTreeSet<(Pool, Incarnation)> = BTreeSet::new();
-    for Fact { life, what, .. } in &h.facts[rest..] {
-        let (Some(life), EventKind::Credits(pool, list)) = (life, what) else { continue };
-        if !sampled.insert((*pool, *life)) {
+    for Fact { incarnation, event, .. } in &h.facts[rest..] {
+        let (Some(incarnation), EventKind::Credits(pool, list)) = (incarnation, event) else {
+            continue;
+        };
+        if !sampled.insert((*pool, *incarnation)) {
             continue;
         }
-        let view = h.views_of(*life).into_iter().rev().find(|(i, _)| *i < rest).map(|(_, v)| v);
-        found.extend(right_peers(h, *life, *pool, list, view));
+        let view =
+            h.views_of(*incarnation).into_iter().rev().find(|(i, _)| *i < rest).map(|(_, v)| v);
+        found.extend(accounts_match_view(h, *incarnation, *pool, list, view));
         for a in list {
-            if let Some(peer) = h.life_of(a.peer) {
-                accounts.insert((*pool, *life, peer), *a);
+            if let Some(peer) = h.incarnation_of(a.peer) {
+                accounts.insert((*pool, *incarnation, peer), *a);
             }
         }
     }
-    for ((pool, sender, receiver), mine) in &accounts {
+    for ((pool, sender, receiver), at_sender) in &accounts {
         let (pool, sender, receiver) = (*pool, *sender, *receiver);
-        let Some(theirs) = accounts.get(&(pool, receiver, sender)) else { continue };
-        let pair = Pair { pool, sender, receiver, mine, theirs };
+        let Some(at_receiver) = accounts.get(&(pool, receiver, sender)) else { continue };
+        let pair = Pair { pool, sender, receiver, at_sender, at_receiver };
         found.extend(rest::check(h, ledger, meter, grants, &pair, rest));
     }
     found
 }
 
-/// E3.
-fn right_peers(
+/// E3: a member has accounts for exactly the members of its view.
+fn accounts_match_view(
     h: &History,
-    life: Incarnation,
+    incarnation: Incarnation,
     pool: Pool,
     list: &[CreditAccount],
     view: Option<Arc<View>>,
 ) -> Option<Violation> {
     let view = view?;
-    let has: BTreeSet<Uuid> = list.iter().map(|a| a.peer).collect();
-    let should: BTreeSet<Uuid> = view.members.iter().copied().collect();
-    tally::violates("E3", has == should, None).then(|| {
+    let actual: BTreeSet<Uuid> = list.iter().map(|a| a.peer).collect();
+    let expected: BTreeSet<Uuid> = view.members.iter().copied().collect();
+    tally::violates("E3", actual == expected, None).then(|| {
         let text = format!(
-            "{} keeps {pool:?} accounts of {}, members are {}",
-            h.name(life),
-            crate::transcript::names(&Vec::from_iter(has), h),
+            "{} keeps {pool:?} accounts for {}, but the members are {}",
+            h.name(incarnation),
+            crate::transcript::names(&Vec::from_iter(actual), h),
             crate::transcript::names(&view.members, h)
         );
         Violation::new("E3", text)

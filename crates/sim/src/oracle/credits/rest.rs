@@ -1,24 +1,25 @@
-//! E2, E4 and E6: the two halves of every account at rest.
+//! Checks both ends of every credit account at rest (E2, E4 and E6).
 //!
-//! Nothing is on its way then, so what the sender has and what the receiver has not granted add up
-//! to the maximum, with five exceptions. Four come from the moment at which an account begins: the
-//! two ends see it at different times, and what is on its way then is seen by one of them as part of
-//! the old account and by the other as part of the new one. JGroups' messages do not say to which
-//! view they belong, so no receiver can tell.
+//! Nothing is in flight at rest, so the sender's balance and the bytes that the receiver has not
+//! granted back add up to the maximum, with five exceptions. Four of them arise when an account
+//! begins. Its two ends begin at different times, so traffic in flight belongs to the old account
+//! at one end and to the new account at the other. JGroups messages carry no view id, so the
+//! receiver cannot distinguish the two.
 //!
-//! More than the maximum (E2):
-//! - *Messages that were sent before the account had begun at both ends and counted after it began at
-//!   the receiver*: of a burst around a join, or between a merge's digests and its view.
-//! - *Grants of the old account that arrive in the new one*, while some of the new one is used.
+//! The sum can exceed the maximum (E2) because of:
+//! - *Messages that were sent before the account had begun at both ends and counted after it began
+//!   at the receiver*: in a burst around a join, or between a merge's digests and its view.
+//! - *Grants of the old account that arrive in the new one*, while part of the new one is in use.
 //!
-//! Less than the maximum (E4):
+//! The sum can fall below the maximum (E4) because of:
 //! - *Messages that were charged after the account began at the sender and before it began at the
 //!   receiver*, which may have skipped them or counted them in its old account.
-//! - *Grants that were lost, or arrived before the account began at the sender.*
-//! - *Multicasts that the receiver skipped at a merge*, although the view lists the pair in one subgroup.
+//! - *Grants that were lost, or that arrived before the account began at the sender.*
+//! - *Multicasts that the receiver skipped at a merge*, although the view lists the pair in one
+//!   subgroup.
 //!
-//! Too much is gone as soon as the sender has the maximum; too little is healed by the first credit
-//! request (DECISIONS of flow control: `docs/internals/decisions/008`), so neither grows.
+//! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
+//! maximum, and the first credit request repairs a deficit (decision 008).
 
 use super::super::{Limit, Violation, tally};
 use super::grants::{Grant, Grants};
@@ -35,17 +36,17 @@ pub(super) struct Pair<'a> {
     pub(super) pool: Pool,
     pub(super) sender: Incarnation,
     pub(super) receiver: Incarnation,
-    pub(super) mine: &'a CreditAccount,
-    pub(super) theirs: &'a CreditAccount,
+    pub(super) at_sender: &'a CreditAccount,
+    pub(super) at_receiver: &'a CreditAccount,
 }
 
-/// When the account began at its two ends.
+/// The times at which an account began at its two ends.
 struct Begun {
     sender: Time,
     receiver: Time,
 }
 
-/// What is wrong with a pair at rest.
+/// Returns the violations of one account at rest.
 pub(super) fn check(
     h: &History,
     ledger: &Ledger<'_>,
@@ -61,48 +62,51 @@ pub(super) fn check(
     let key = (p.pool, receiver, sender);
     let none = Vec::new();
     let grants = grants.get(&key).unwrap_or(&none);
-    let (mine, theirs) = (p.mine, p.theirs);
-    let sum = mine.balance + theirs.unconsumed + theirs.ungranted;
+    let (at_sender, at_receiver) = (p.at_sender, p.at_receiver);
+    let sum = at_sender.balance + at_receiver.unconsumed + at_receiver.ungranted;
     let (s, r, pool) = (h.name(p.sender), h.name(p.receiver), p.pool);
     let parts = format!(
         "{s} to {r} ({pool:?}): balance {} + unconsumed {} + ungranted {}",
-        mine.balance, theirs.unconsumed, theirs.ungranted
+        at_sender.balance, at_receiver.unconsumed, at_receiver.ungranted
     );
     let mut found = Vec::new();
-    let more = in_flight(h, meter, p, &begun) + late_grants(grants, &begun);
+    let excess = in_flight(h, meter, p, &begun) + late_grants(grants, &begun);
     let violates = |invariant, exact: bool, explained: bool| {
         let drift = explained && !exact;
         tally::violates(invariant, exact, drift.then_some(Limit::CreditDrift))
     };
-    if violates("E2", sum <= mine.max, sum <= mine.max + more) {
-        let text = format!("{parts} is above {}, and only {more} can be explained", mine.max);
+    if violates("E2", sum <= at_sender.max, sum <= at_sender.max + excess) {
+        let text = format!("{parts} exceeds {} by more than the explained {excess}", at_sender.max);
         found.push(Violation::new("E2", text));
     }
     let early = cost_between(meter.sent(pool, p.sender, receiver), begun.sender, begun.receiver);
-    let less = early + lost_grants(grants, &begun) + skipped_at_merge(h, meter, p, &begun);
-    if violates("E4", sum >= mine.max, sum + less >= mine.max) {
-        let text = format!("{parts} is below {}, and only {less} can be explained", mine.max);
+    let deficit = early + lost_grants(grants, &begun) + skipped_at_merge(h, meter, p, &begun);
+    if violates("E4", sum >= at_sender.max, sum + deficit >= at_sender.max) {
+        let text =
+            format!("{parts} is below {} by more than the explained {deficit}", at_sender.max);
         found.push(Violation::new("E4", text));
     }
-    // An accepted message may be admitted in any later view, so sends are compared over the whole run.
+    // An accepted message may be admitted in any later view, so sends are compared over the whole
+    // run.
     let plain: u64 = meter.plain(pool, p.sender, receiver).map(|p| p.cost).sum();
     let sent = ledger.total(pool, p.sender, receiver);
     let admitted = cost_between(meter.sent(pool, p.sender, receiver), begun.sender, Time(u64::MAX));
-    if tally::violates("E6", plain <= sent && mine.charged <= admitted, None) {
+    if tally::violates("E6", plain <= sent && at_sender.charged <= admitted, None) {
         let text = format!(
-            "{s} to {r} ({pool:?}): {} were charged for {admitted} admitted, and in the whole run \
-             {plain} were admitted for {sent} that the application sent",
-            mine.charged
+            "{s} to {r} ({pool:?}): {} bytes charged for {admitted} admitted; in the whole run, \
+             {plain} bytes admitted for {sent} sent by the application",
+            at_sender.charged
         );
         found.push(Violation::new("E6", text));
     }
     found
 }
 
-/// What the receiver counted in the new account of the messages that were sent before both ends had it.
+/// Returns the bytes that the receiver counted in the new account for messages sent before the
+/// account had begun at both ends.
 ///
-/// Messages of equal cost are not told apart. Those that were sent later explain a count first, and
-/// the rest counts only as far as earlier messages of that cost had not arrived yet.
+/// Messages of equal cost are indistinguishable. A count is attributed to later messages first, and
+/// the remainder is included only as far as earlier messages of that cost were still in flight.
 fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
     #[derive(Default)]
     struct Messages {
@@ -127,8 +131,9 @@ fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64
     by_cost.iter().map(|(cost, n)| cost * n.surplus.min(n.outstanding).max(0) as u64).sum()
 }
 
-/// The multicasts that were outstanding when the receiver entered a merged view after missing at least
-/// two views of its subgroup. It cannot rule out that it was excluded meanwhile, so it skips them.
+/// Returns the bytes of multicasts that were outstanding when the receiver entered a merged view
+/// after missing at least two views of its subgroup. The receiver cannot rule out that it was
+/// excluded meanwhile, so it skips them.
 fn skipped_at_merge(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
     let (sender, receiver) = (h.id(p.sender), h.id(p.receiver));
     let views = h.views_of(p.receiver);
@@ -146,18 +151,19 @@ fn skipped_at_merge(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun)
     merges.map(outstanding).max().unwrap_or(0)
 }
 
-/// Granted in the old account, taken in the new one.
+/// Returns the bytes that were granted in the old account and applied to the new one.
 fn late_grants(grants: &[Grant], begun: &Begun) -> u64 {
     let late = grants
         .iter()
-        .filter(|g| g.at <= begun.receiver && g.taken.is_some_and(|at| at >= begun.sender));
+        .filter(|g| g.at <= begun.receiver && g.applied.is_some_and(|at| at >= begun.sender));
     late.map(|g| g.bytes).sum()
 }
 
-/// Granted in the new account, not taken or taken in the old one.
+/// Returns the bytes that were granted in the new account and either never applied or applied to
+/// the old one.
 fn lost_grants(grants: &[Grant], begun: &Begun) -> u64 {
     let lost = grants
         .iter()
-        .filter(|g| g.at >= begun.receiver && g.taken.is_none_or(|at| at <= begun.sender));
+        .filter(|g| g.at >= begun.receiver && g.applied.is_none_or(|at| at <= begun.sender));
     lost.map(|g| g.bytes).sum()
 }

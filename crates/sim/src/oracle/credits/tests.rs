@@ -1,6 +1,6 @@
-//! Injected histories: each breaks one promise.
+//! Tests of the credit oracle, with hand-built histories that each violate one invariant.
 
-use super::super::made::*;
+use super::super::fixtures::*;
 use super::*;
 use crate::history::MessageId;
 use rgroups_core::stack::trace::Admitted;
@@ -22,7 +22,8 @@ fn account(peer: Incarnation) -> CreditAccount {
     }
 }
 
-/// A sample of accounts that are whole, but for the one with `peer`.
+/// Records a sample in which all accounts are full, except that `change` modifies the one with
+/// `peer`.
 fn sample(
     h: &mut History,
     at: Incarnation,
@@ -35,7 +36,7 @@ fn sample(
     push(h, at, EventKind::Credits(MULTICAST, list));
 }
 
-fn whole(h: &mut History, at: Incarnation) {
+fn sample_full(h: &mut History, at: Incarnation) {
     sample(h, at, A, |_| {});
 }
 
@@ -51,7 +52,7 @@ fn credit(h: &mut History, at: Incarnation, from: Incarnation, bytes: u64) {
     trace(h, at, Trace::Credited { from: id(from), pool: MULTICAST, bytes });
 }
 
-/// A multicast of this size, admitted.
+/// Records an admitted multicast of `size` bytes.
 fn cast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
     let m = send(h, from, None);
     h.messages[m.0 as usize].size = size;
@@ -61,10 +62,10 @@ fn cast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
 
 fn meter(h: &mut History, at: Incarnation, fact: Trace) {
     let time = h.facts.last().expect("a started run").at;
-    h.metered.push(Fact { at: time, life: Some(at), what: EventKind::Trace(fact) });
+    h.metered.push(Fact { at: time, incarnation: Some(at), event: EventKind::Trace(fact) });
 }
 
-/// Flow control admits a multicast with these headers.
+/// Records that flow control admitted a multicast with these headers.
 fn admit(h: &mut History, from: Incarnation, bytes: u64, headers: &[ProtId]) {
     let headers = headers.to_vec();
     let m = Admitted { to: None, loopback: true, bytes, headers, fragment_of: None };
@@ -75,10 +76,11 @@ fn count(h: &mut History, at: Incarnation, from: Incarnation, bytes: u64) {
     meter(h, at, Trace::Counted { from: id(from), pool: MULTICAST, bytes });
 }
 
-/// A makes an RPC, and then the accounts between A and B begin anew.
-fn merged_after_a_call() -> History {
+/// Returns a history in which A makes an RPC, and a merge then restarts the accounts between A and
+/// B.
+fn merged_after_an_rpc() -> History {
     let mut h = together();
-    push(&mut h, A, EventKind::Calls(OpId(1)));
+    push(&mut h, A, EventKind::RpcStarted(OpId(1)));
     admit(&mut h, A, 300, &[ProtId::REQUEST_CORRELATOR]);
     count(&mut h, B, A, 300);
     merge(&mut h, A, 5);
@@ -86,15 +88,15 @@ fn merged_after_a_call() -> History {
     h
 }
 
-/// All accounts are whole, and have been seen to begin so; now everything comes to rest.
+/// Samples all accounts as full, as they are at their start, and enters the at-rest phase.
 fn come_to_rest(h: &mut History) {
-    for life in [A, B, C] {
-        whole(h, life);
+    for incarnation in [A, B, C] {
+        sample_full(h, incarnation);
     }
     phase(h, Phase::AtRest);
 }
 
-/// A view of all three that ends a partition between A and the others.
+/// Installs a view of all three members that merges A with the others.
 fn merge(h: &mut History, at: Incarnation, n: u64) {
     let mut v = view(n, A, &[A, B, C]);
     v.subgroups = vec![view(n - 1, A, &[A]), view(n - 1, B, &[B, C])].into();
@@ -106,33 +108,33 @@ fn found(h: &History) -> Vec<&'static str> {
 }
 
 #[test]
-fn full_accounts_break_nothing() {
+fn full_accounts_pass() {
     let mut h = together();
     phase(&mut h, Phase::AtRest);
-    for life in [A, B, C] {
-        whole(&mut h, life);
+    for incarnation in [A, B, C] {
+        sample_full(&mut h, incarnation);
     }
     assert!(found(&h).is_empty());
 }
 
 #[test]
-fn more_credit_than_there_is_breaks_e1() {
+fn balance_above_maximum_violates_e1() {
     let mut h = together();
     sample(&mut h, A, B, |a| a.balance = 1_001);
     assert_eq!(found(&h), ["E1"]);
 }
 
 #[test]
-fn credit_that_exists_twice_at_rest_breaks_e2() {
+fn duplicated_credit_violates_e2() {
     let mut h = together();
     come_to_rest(&mut h);
-    whole(&mut h, A);
+    sample_full(&mut h, A);
     sample(&mut h, B, A, |a| a.ungranted = 1);
     assert_eq!(found(&h), ["E2"]);
 }
 
 #[test]
-fn what_was_sent_before_an_account_began_and_came_after_may_exist_twice_and_no_more() {
+fn excess_credit_is_bounded_by_traffic_in_flight() {
     let mut h = together();
     let crossing = cast(&mut h, A, 300);
     merge(&mut h, A, 5);
@@ -140,7 +142,7 @@ fn what_was_sent_before_an_account_began_and_came_after_may_exist_twice_and_no_m
     deliver(&mut h, B, crossing);
     count(&mut h, B, A, 300);
     come_to_rest(&mut h);
-    whole(&mut h, A);
+    sample_full(&mut h, A);
     let end = h.facts.len();
     sample(&mut h, B, A, |a| a.ungranted = 300);
     assert!(found(&h).is_empty());
@@ -150,7 +152,7 @@ fn what_was_sent_before_an_account_began_and_came_after_may_exist_twice_and_no_m
 }
 
 #[test]
-fn an_account_of_a_stranger_and_none_of_a_member_break_e3() {
+fn extra_or_missing_account_violates_e3() {
     let mut h = trio();
     install(&mut h, A, 1, A, &[A]);
     phase(&mut h, Phase::AtRest);
@@ -162,37 +164,37 @@ fn an_account_of_a_stranger_and_none_of_a_member_break_e3() {
 }
 
 #[test]
-fn credit_that_is_lost_at_rest_breaks_e4() {
+fn lost_credit_violates_e4() {
     let mut h = together();
     let m = cast(&mut h, A, 300);
-    for life in [A, B, C] {
-        count(&mut h, life, A, 300);
-        deliver(&mut h, life, m);
+    for incarnation in [A, B, C] {
+        count(&mut h, incarnation, A, 300);
+        deliver(&mut h, incarnation, m);
     }
     phase(&mut h, Phase::AtRest);
     let end = h.facts.len();
-    for given_back in [300, 299] {
+    for ungranted_bytes in [300, 299] {
         h.facts.truncate(end);
         sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
-        sample(&mut h, B, A, |a| a.ungranted = given_back);
-        assert_eq!(found(&h), if given_back == 300 { vec![] } else { vec!["E4"] });
+        sample(&mut h, B, A, |a| a.ungranted = ungranted_bytes);
+        assert_eq!(found(&h), if ungranted_bytes == 300 { vec![] } else { vec!["E4"] });
     }
 }
 
 #[test]
-fn a_grant_that_was_lost_is_no_lost_credit() {
+fn lost_grant_does_not_violate_e4() {
     let mut h = together();
     let m = cast(&mut h, A, 300);
     deliver(&mut h, B, m);
     grant(&mut h, B, A, 300);
     phase(&mut h, Phase::AtRest);
     sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
-    whole(&mut h, B);
+    sample_full(&mut h, B);
     assert!(found(&h).is_empty());
 }
 
 #[test]
-fn a_new_account_that_is_not_full_breaks_e5() {
+fn partly_used_new_account_violates_e5() {
     let mut h = together();
     let m = cast(&mut h, A, 300);
     deliver(&mut h, B, m);
@@ -206,18 +208,18 @@ fn a_new_account_that_is_not_full_breaks_e5() {
 }
 
 #[test]
-fn a_send_that_waits_for_a_member_that_is_gone_breaks_e5() {
+fn waiting_for_a_departed_member_violates_e5() {
     let mut h = together();
     let m = send(&mut h, A, Some(C));
     let resolved = h.facts.pop();
     install(&mut h, A, 4, A, &[A, B]);
     assert_eq!(found(&h), ["E5"]);
     h.facts.extend(resolved);
-    assert!(found(&h).is_empty(), "#{} ended at once", m.0);
+    assert!(found(&h).is_empty(), "#{} ended immediately", m.0);
 }
 
 #[test]
-fn a_message_of_a_protocol_that_costs_credit_breaks_e6() {
+fn charged_protocol_message_violates_e6() {
     let mut h = together();
     let m = cast(&mut h, A, 300);
     deliver(&mut h, B, m);
@@ -229,22 +231,22 @@ fn a_message_of_a_protocol_that_costs_credit_breaks_e6() {
 }
 
 #[test]
-fn a_protocol_header_on_an_admitted_message_breaks_e6() {
+fn admitted_protocol_header_violates_e6() {
     let mut h = together();
     admit(&mut h, A, 0, &[ProtId::GMS]);
     assert_eq!(found(&h), ["E6"]);
 }
 
 #[test]
-fn an_account_that_carried_an_rpc_is_checked_like_any_other() {
-    let mut h = merged_after_a_call();
+fn account_with_rpc_traffic_is_checked() {
+    let mut h = merged_after_an_rpc();
     sample(&mut h, A, B, |a| a.balance = 700);
     assert_eq!(found(&h), ["E5"]);
 
     let cases: [(u64, u64, &[&str]); 4] =
         [(200, 200, &[]), (200, 201, &["E2"]), (200, 199, &["E4"]), (201, 201, &["E6"])];
     for (charged, ungranted, expected) in cases {
-        let mut h = merged_after_a_call();
+        let mut h = merged_after_an_rpc();
         come_to_rest(&mut h);
         admit(&mut h, A, 200, &[ProtId::REQUEST_CORRELATOR]);
         count(&mut h, B, A, 200);
@@ -255,17 +257,17 @@ fn an_account_that_carried_an_rpc_is_checked_like_any_other() {
 }
 
 #[test]
-fn a_message_that_is_counted_twice_is_no_drift() {
-    let mut h = merged_after_a_call();
+fn message_counted_twice_is_not_drift() {
+    let mut h = merged_after_an_rpc();
     count(&mut h, B, A, 300);
     come_to_rest(&mut h);
-    whole(&mut h, A);
+    sample_full(&mut h, A);
     sample(&mut h, B, A, |a| a.ungranted = 300);
     assert_eq!(found(&h), ["E2"]);
 }
 
 #[test]
-fn only_a_message_sent_before_both_ends_had_the_account_may_stay_uncounted() {
+fn only_messages_before_account_start_may_be_uncounted() {
     for early in [true, false] {
         let mut h = together();
         merge(&mut h, A, 5);
@@ -278,13 +280,13 @@ fn only_a_message_sent_before_both_ends_had_the_account_may_stay_uncounted() {
         }
         come_to_rest(&mut h);
         sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
-        whole(&mut h, B);
+        sample_full(&mut h, B);
         assert_eq!(found(&h), if early { vec![] } else { vec!["E4"] });
     }
 }
 
 #[test]
-fn too_many_unread_bytes_break_e7() {
+fn too_many_unread_bytes_violate_e7() {
     let mut h = together();
     push(&mut h, A, EventKind::Unread(vec![(id(B), 6_000)]));
     assert!(found(&h).is_empty());
@@ -293,7 +295,7 @@ fn too_many_unread_bytes_break_e7() {
 }
 
 #[test]
-fn a_grant_that_is_taken_twice_breaks_e9() {
+fn grant_applied_twice_violates_e9() {
     let mut h = together();
     grant(&mut h, B, A, 300);
     credit(&mut h, A, B, 300);
@@ -303,7 +305,7 @@ fn a_grant_that_is_taken_twice_breaks_e9() {
 }
 
 #[test]
-fn credit_of_somebody_who_is_no_member_breaks_e9() {
+fn credit_from_non_member_violates_e9() {
     let mut h = together();
     install(&mut h, A, 4, A, &[A, B]);
     trace(&mut h, A, Trace::ViewPassed { layer: 10, view: view(4, A, &[A, B]).id });

@@ -1,9 +1,10 @@
-//! Events of a run as text, in the words of scripts (`script/language.md`) where those have them.
+//! The text form of scheduled events. It uses the scenario language (`script/language.md`) where
+//! that has a matching command.
 
 mod read;
 
 use super::draw::Action;
-use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
+use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::payload::Kind;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
@@ -12,7 +13,7 @@ use rgroups_core::{Duration, SyncLevel};
 use std::fmt;
 
 impl Action {
-    /// The node that it happens to, if it is one.
+    /// Returns the node that the event applies to, or `None` for a network event.
     #[must_use]
     pub fn node(&self) -> Option<&str> {
         match self {
@@ -24,9 +25,9 @@ impl Action {
             | Action::Freeze(n)
             | Action::Resume(n)
             | Action::Slow(n, _)
-            | Action::Appetite(n, _)
+            | Action::Consumption(n, _)
             | Action::Reset(n)
-            | Action::ForeignTrafficLog(n, _)
+            | Action::ForeignTraffic(n, _)
             | Action::Send(n, _)
             | Action::Flush(n, _)
             | Action::Fail(n, _)
@@ -52,9 +53,9 @@ impl fmt::Display for Action {
             Action::Freeze(n) => write!(f, "freeze {n}"),
             Action::Resume(n) => write!(f, "resume {n}"),
             Action::Slow(n, by) => write!(f, "slow {n} {}", Seconds(*by)),
-            Action::Appetite(n, Appetite::Everything) => write!(f, "consume {n} on"),
-            Action::Appetite(n, Appetite::Nothing) => write!(f, "consume {n} off"),
-            Action::Appetite(n, Appetite::Rate(rate)) => write!(f, "consume {n} {rate}"),
+            Action::Consumption(n, Consumption::Unlimited) => write!(f, "consume {n} on"),
+            Action::Consumption(n, Consumption::Stopped) => write!(f, "consume {n} off"),
+            Action::Consumption(n, Consumption::Rate(rate)) => write!(f, "consume {n} {rate}"),
             Action::Partition(groups) => {
                 let groups: Vec<String> = groups.iter().map(|g| g.join(" ")).collect();
                 write!(f, "cut {}", groups.join(" | "))
@@ -62,7 +63,7 @@ impl fmt::Display for Action {
             Action::Cut(from, to) => write!(f, "cut {from} > {to}"),
             Action::Heal => f.write_str("heal"),
             Action::Reset(n) => write!(f, "reset {n}"),
-            Action::ForeignTrafficLog(n, times) => write!(f, "garbage {n} {times}"),
+            Action::ForeignTraffic(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),
             Action::Flush(n, None) => write!(f, "flush {n}"),
             Action::Flush(n, Some(timeout)) => write!(f, "flush {n} within {}", Seconds(*timeout)),
@@ -105,9 +106,9 @@ impl fmt::Display for Action {
                 }
                 write!(f, " within {}", Seconds(*within))
             }
-            Action::Provide(n, Provision::Gives) => write!(f, "state {n} on"),
-            Action::Provide(n, Provision::Refuses) => write!(f, "state {n} off"),
-            Action::Provide(n, Provision::Silent) => write!(f, "state {n} silent"),
+            Action::Provide(n, StatePolicy::Provides) => write!(f, "state {n} on"),
+            Action::Provide(n, StatePolicy::Refuses) => write!(f, "state {n} off"),
+            Action::Provide(n, StatePolicy::Silent) => write!(f, "state {n} silent"),
         }
     }
 }
@@ -147,21 +148,26 @@ const LEVELS: [(SyncLevel, &str); 3] = [
     (SyncLevel::OnDeliver, "deliver"),
 ];
 
-fn write_call(f: &mut fmt::Formatter<'_>, from: &str, c: &Outcall) -> fmt::Result {
-    let whom = c.to.as_ref().map_or_else(|| "all".to_owned(), |to| to.join(" "));
+fn write_call(f: &mut fmt::Formatter<'_>, from: &str, c: &OutgoingRpc) -> fmt::Result {
+    let targets = c.to.as_ref().map_or_else(|| "all".to_owned(), |to| to.join(" "));
     let wait = format!("{:?}", c.wait).to_lowercase();
-    let errand = match c.errand {
-        Errand::Answer => "answer".to_owned(),
-        Errand::After(d) => format!("after {}", Seconds(d)),
-        Errand::Fail => "fail".to_owned(),
-        Errand::Unknown => "unknown".to_owned(),
-        Errand::Hang => "hang".to_owned(),
-        Errand::Nest(depth) => format!("nest {depth}"),
+    let behaviour = match c.behaviour {
+        RpcBehaviour::Respond => "answer".to_owned(),
+        RpcBehaviour::After(d) => format!("after {}", Seconds(d)),
+        RpcBehaviour::Fail => "fail".to_owned(),
+        RpcBehaviour::Unknown => "unknown".to_owned(),
+        RpcBehaviour::Hang => "hang".to_owned(),
+        RpcBehaviour::Nest(depth) => format!("nest {depth}"),
     };
-    write!(f, "call {from} to {whom} {} {errand} wait {wait} within {}", c.size, Seconds(c.within))
+    write!(
+        f,
+        "call {from} to {targets} {} {behaviour} wait {wait} within {}",
+        c.size,
+        Seconds(c.within)
+    )
 }
 
-/// Shows a duration in seconds, exact to the nanosecond.
+/// Displays a duration in seconds, with nanosecond precision.
 pub(super) struct Seconds(pub(super) Duration);
 
 impl fmt::Display for Seconds {
@@ -171,7 +177,7 @@ impl fmt::Display for Seconds {
     }
 }
 
-/// Parses what [`Seconds`] shows.
+/// Parses the format of [`Seconds`].
 pub(super) fn seconds(word: &str) -> Result<Duration, String> {
     let number = word.strip_suffix('s').and_then(|n| n.parse().ok());
     let duration = number.and_then(|n| Duration::try_from_secs_f64(n).ok());
@@ -184,15 +190,15 @@ mod tests {
     use rgroups_core::services::rpc::Wait;
 
     #[test]
-    fn events_read_as_in_scenarios() {
+    fn events_display_in_the_scenario_language() {
         let mut m = Outgoing::new(Some("B"), 100);
         m.oob = true;
-        let call = Outcall {
+        let call = OutgoingRpc {
             to: Some(vec!["B".into(), "C".into()]),
             wait: Wait::First,
             within: Duration::from_secs(1),
             size: 20,
-            errand: Errand::Nest(2),
+            behaviour: RpcBehaviour::Nest(2),
         };
         let groups = vec![vec!["A".to_owned(), "B".to_owned()], vec!["C".to_owned()]];
         for (action, text) in [
@@ -203,9 +209,9 @@ mod tests {
                 Action::Fetch("A".into(), Some("B".into()), Duration::from_secs(2)),
                 "fetch A from B within 2s",
             ),
-            (Action::Provide("A".into(), Provision::Silent), "state A silent"),
+            (Action::Provide("A".into(), StatePolicy::Silent), "state A silent"),
             (Action::Slow("A".into(), Duration::from_millis(50)), "slow A 0.05s"),
-            (Action::Appetite("A".into(), Appetite::Nothing), "consume A off"),
+            (Action::Consumption("A".into(), Consumption::Stopped), "consume A off"),
         ] {
             assert_eq!(action.to_string(), text);
         }

@@ -1,7 +1,7 @@
 //! Parses events: the inverse of their `Display`.
 
 use super::{Action, LEVELS, seconds};
-use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
+use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::payload::Kind;
 use crate::script::Words;
 use crate::swarm::draw::{COUNTERS, LOCKS};
@@ -13,7 +13,7 @@ use rgroups_core::types::send::AckOptions;
 use rgroups_core::wire::{Flags, Value};
 
 impl Action {
-    /// Reads one event.
+    /// Parses one event.
     pub(in crate::swarm) fn read(w: &mut Words<'_>) -> Result<Action, String> {
         let verb = w.next("an event")?;
         match verb {
@@ -32,10 +32,10 @@ impl Action {
             "resume" => Action::Resume(n),
             "reset" => Action::Reset(n),
             "slow" => Action::Slow(n, time(w)?),
-            "garbage" => Action::ForeignTrafficLog(n, w.number("the count")?),
-            "consume" if w.next_if("on") => Action::Appetite(n, Appetite::Everything),
-            "consume" if w.next_if("off") => Action::Appetite(n, Appetite::Nothing),
-            "consume" => Action::Appetite(n, Appetite::Rate(w.number("the rate")?)),
+            "garbage" => Action::ForeignTraffic(n, w.number("the count")?),
+            "consume" if w.next_if("on") => Action::Consumption(n, Consumption::Unlimited),
+            "consume" if w.next_if("off") => Action::Consumption(n, Consumption::Stopped),
+            "consume" => Action::Consumption(n, Consumption::Rate(w.number("the rate")?)),
             "send" => Action::Send(n, send(w)?),
             "flush" if w.next_if("within") => Action::Flush(n, Some(time(w)?)),
             "flush" => Action::Flush(n, None),
@@ -52,10 +52,10 @@ impl Action {
             }
             "fetch" => Action::Fetch(n, member_after(w, "from")?, after(w, "within")?),
             "state" => {
-                use Provision::{Gives, Refuses, Silent};
+                use StatePolicy::{Provides, Refuses, Silent};
                 Action::Provide(
                     n,
-                    one_of(w, &[(Gives, "on"), (Refuses, "off"), (Silent, "silent")])?,
+                    one_of(w, &[(Provides, "on"), (Refuses, "off"), (Silent, "silent")])?,
                 )
             }
             other => return Err(format!("unknown event {other:?}")),
@@ -67,7 +67,7 @@ fn time(w: &mut Words<'_>) -> Result<Duration, String> {
     seconds(w.next("a time")?)
 }
 
-/// The time that follows `keyword`.
+/// Parses `keyword` followed by a duration.
 fn after(w: &mut Words<'_>, keyword: &str) -> Result<Duration, String> {
     one_of(w, &[((), keyword)])?;
     time(w)
@@ -112,7 +112,7 @@ fn send(w: &mut Words<'_>) -> Result<Outgoing, String> {
                 Some(kind) => m.kind = kind,
                 None => {
                     m.flags |= Flags::from_name(word)
-                        .ok_or_else(|| format!("unknown option of send: {word:?}"))?;
+                        .ok_or_else(|| format!("unknown send option {word:?}"))?;
                 }
             },
         }
@@ -120,7 +120,7 @@ fn send(w: &mut Words<'_>) -> Result<Outgoing, String> {
     Ok(m)
 }
 
-fn call(w: &mut Words<'_>) -> Result<Outcall, String> {
+fn call(w: &mut Words<'_>) -> Result<OutgoingRpc, String> {
     one_of(w, &[((), "to")])?;
     let mut to = (!w.next_if("all")).then(Vec::new);
     while let Some(names) = &mut to
@@ -129,13 +129,13 @@ fn call(w: &mut Words<'_>) -> Result<Outcall, String> {
         names.push(w.next("the member")?.to_owned());
     }
     let size = w.number("the size")?;
-    let errand = match w.next("the handler's behaviour")? {
-        "answer" => Errand::Answer,
-        "after" => Errand::After(time(w)?),
-        "fail" => Errand::Fail,
-        "unknown" => Errand::Unknown,
-        "hang" => Errand::Hang,
-        "nest" => Errand::Nest(w.number("the depth")?),
+    let behaviour = match w.next("the handler's behaviour")? {
+        "answer" => RpcBehaviour::Respond,
+        "after" => RpcBehaviour::After(time(w)?),
+        "fail" => RpcBehaviour::Fail,
+        "unknown" => RpcBehaviour::Unknown,
+        "hang" => RpcBehaviour::Hang,
+        "nest" => RpcBehaviour::Nest(w.number("the depth")?),
         other => return Err(format!("unknown handler behaviour {other:?}")),
     };
     one_of(w, &[((), "wait")])?;
@@ -145,7 +145,7 @@ fn call(w: &mut Words<'_>) -> Result<Outcall, String> {
         (Wait::First, "first"),
         (Wait::None, "none"),
     ];
-    Ok(Outcall { to, size, errand, wait: one_of(w, &waits)?, within: after(w, "within")? })
+    Ok(OutgoingRpc { to, size, behaviour, wait: one_of(w, &waits)?, within: after(w, "within")? })
 }
 
 fn change(w: &mut Words<'_>) -> Result<Change, String> {

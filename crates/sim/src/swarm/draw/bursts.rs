@@ -1,4 +1,4 @@
-//! Many small multicasts at once, at the moments when something else happens.
+//! Bursts of small multicasts that coincide with other events.
 
 use super::{Action, Draw, FAULTS_FROM, FAULTS_UNTIL};
 use crate::cluster::Outgoing;
@@ -11,7 +11,7 @@ impl Draw {
         let events = self.schedule.iter().filter(|(_, a)| !matches!(a, Action::Send(..)));
         let moments: Vec<Duration> = events.map(|(at, _)| *at).collect();
         for _ in 0..BURSTS {
-            // On their way when it happens, or sent while the view changes.
+            // The burst is in flight during the event, or is sent during the resulting view change.
             let when = match self.rng.pick(&moments).copied() {
                 Some(at) if self.rng.chance(0.7) => {
                     let after = if self.rng.chance(0.5) { 1 } else { 40 };
@@ -20,7 +20,7 @@ impl Draw {
                 }
                 _ => self.within(FAULTS_FROM, FAULTS_UNTIL),
             };
-            let from = self.someone();
+            let from = self.random_node();
             for _ in 0..self.rng.between(2, 20) {
                 let size = self.rng.between(8, 900) as usize;
                 self.at(when, Action::Send(from.clone(), Outgoing::new(None, size)));

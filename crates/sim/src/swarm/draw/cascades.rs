@@ -5,7 +5,8 @@ use crate::swarm::Profile;
 use rgroups_core::Duration;
 
 impl Draw {
-    /// Adds a burst of the kind of fault that `profile` has. Profiles without faults get leaves only.
+    /// Adds a burst of the kind of fault that `profile` has. Profiles without faults get only
+    /// leaves.
     pub(super) fn cascade(&mut self, profile: Profile) {
         match profile {
             Profile::OneWay | Profile::Star | Profile::Partition => self.many_one_way_cuts(),
@@ -14,7 +15,7 @@ impl Draw {
         }
     }
 
-    /// Two or more members, possibly all, depart in quick succession. They start again later.
+    /// Makes two or more members, possibly all, depart in quick succession. They restart later.
     fn departures(&mut self, crash_share: f64) {
         let mut when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(14));
         let gap = Duration::from_millis(*self.rng.pick(&[1, 10, 500]).unwrap_or(&1));

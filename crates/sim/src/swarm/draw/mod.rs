@@ -1,4 +1,4 @@
-//! Drawing a configuration: everything that a run does is decided here, before it starts.
+//! Draws the configuration of a run. All load and faults are scheduled before the run starts.
 
 mod bursts;
 mod cascades;
@@ -7,7 +7,7 @@ mod variety;
 
 use super::plan::Tuning;
 use super::{Profile, Task, node_name};
-use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
+use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::network::Link;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
@@ -15,114 +15,115 @@ use rgroups_core::services::rpc::Wait;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, Rng, SyncLevel};
 
-/// A whole run, ready to be executed.
+/// A complete run, ready to be executed.
 #[derive(Clone, Debug)]
 pub struct Configuration {
-    /// The seed it came from; also seeds network and nodes.
+    /// The seed of the configuration, which also seeds the network and the nodes.
     pub seed: u64,
-    /// What was asked for.
+    /// The task that the configuration was drawn for.
     pub task: Task,
-    /// Sizes and times of the stack.
+    /// The stack parameters.
     pub tuning: Tuning,
-    /// The network while faults go on.
+    /// The link during the fault phase.
     pub link: Link,
-    /// How fast clocks run, per node.
+    /// The clock rate error of each node, in parts per million.
     pub drift: Vec<i32>,
-    /// What is done when, in order of time.
+    /// The events and their times, in chronological order.
     pub schedule: Vec<(Duration, Action)>,
-    /// The largest payload.
+    /// Size of the largest payload, in bytes.
     pub largest: usize,
-    /// Bytes in every state that mean nothing.
+    /// Padding added to every state, in bytes.
     pub padding: usize,
 }
 
-/// What happens to a cluster.
+/// A scheduled event. The first field of most variants is the name of the node.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Start a node (again).
+    /// Starts or restarts the node.
     Start(String),
-    /// Let it leave.
+    /// Makes the node leave.
     Leave(String),
-    /// Kill it.
+    /// Kills the node's process.
     Crash(String),
-    /// Cut its power.
+    /// Powers off the node's host.
     PowerOff(String),
-    /// Kill it and start it again at once.
+    /// Kills the node and restarts it immediately.
     Restart(String),
-    /// Stop its process for a while.
+    /// Pauses the node.
     Freeze(String),
-    /// Let it go on.
+    /// Resumes the node.
     Resume(String),
-    /// Delay its turns.
+    /// Delays the node's turns.
     Slow(String, Duration),
-    /// Change how fast its application consumes.
-    Appetite(String, Appetite),
-    /// Split the network.
+    /// Sets the consumption rate of the node's application.
+    Consumption(String, Consumption),
+    /// Partitions the network.
     Partition(Vec<Vec<String>>),
-    /// Cut one direction.
+    /// Cuts one direction.
     Cut(String, String),
-    /// End splits and cuts.
+    /// Ends all partitions and cuts.
     Heal,
-    /// Reset its connections.
+    /// Resets the node's connections.
     Reset(String),
-    /// Strangers send it random bytes so many times, and one of another cluster a packet.
-    ForeignTrafficLog(String, u32),
-    /// Send a message.
+    /// Sends the node random bytes this many times, and a packet from another cluster.
+    ForeignTraffic(String, u32),
+    /// Sends a message.
     Send(String, Outgoing),
-    /// Call `flush`, with or without a timeout.
+    /// Calls `flush`, with an optional timeout.
     Flush(String, Option<Duration>),
-    /// Make its application fail to process messages (`true`), or succeed again.
+    /// Makes the application fail to process messages (`true`), or recover.
     Fail(String, bool),
-    /// Call methods of others.
-    Call(String, Outcall),
-    /// Do something with a counter, in so much time.
+    /// Issues an RPC.
+    Call(String, OutgoingRpc),
+    /// Runs a counter operation with this timeout.
     Count(String, &'static str, CounterAction, Duration),
-    /// Change the map, in so much time.
+    /// Changes the map with this timeout.
     Change(String, Change, Duration),
-    /// Ask this member, or whoever gives it, for its state, for so long.
+    /// Fetches the state from this member, or from any provider, with this timeout.
     Fetch(String, Option<String>, Duration),
-    /// What its application does when it is asked for its state.
-    Provide(String, Provision),
-    /// Acquire a lock, waiting so long at most, and hold it for so long.
+    /// Sets how the application responds to state requests.
+    Provide(String, StatePolicy),
+    /// Acquires a lock. The durations are the timeout and the hold time.
     Lock(String, &'static str, Duration, Duration),
 }
 
-/// How much is sent while faults go on.
+/// The message load during the fault phase.
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
-    /// Messages.
+    /// Number of messages.
     pub messages: u64,
-    /// From when on.
+    /// Start of the sending period.
     pub from: Duration,
-    /// Until when.
+    /// End of the sending period.
     pub until: Duration,
 }
 
-/// The counters that members share. So many, that the uses of each whose outcome is not known are few:
-/// each doubles what the judge has to look at.
+/// The shared counters. There are enough that each has few indeterminate operations, because every
+/// such operation doubles the linearizability search.
 pub(super) const COUNTERS: [&str; 8] =
     ["orders", "stock", "visits", "seats", "errors", "clicks", "cups", "doors"];
 
-/// The keys of the map are the numbers below this; so many for the same reason.
+/// Number of map keys, chosen for the same reason as the number of [`COUNTERS`].
 pub(super) const KEYS: i32 = 12;
 
-/// The locks that members share.
+/// The shared locks.
 pub(super) const LOCKS: [&str; 3] = ["door", "gate", "hatch"];
 
-/// The deepest nesting of RPCs. A call of depth `d` causes `members` to the power of `d` calls.
+/// Returns the maximum nesting depth of RPCs. An RPC of depth `d` causes `members` to the power of
+/// `d` RPCs.
 pub(super) fn max_nesting(members: usize) -> u8 {
     if members <= 5 { 3 } else { 1 }
 }
 
-/// Load and faults happen in this window; before it nodes start.
+/// Start of the window for load and faults. Nodes start before it.
 const FAULTS_FROM: Duration = Duration::from_secs(6);
 const FAULTS_UNTIL: Duration = Duration::from_secs(36);
 
 impl Configuration {
-    /// What this seed stands for.
+    /// Draws the configuration of `seed`.
     #[must_use]
     pub fn draw(seed: u64, task: &Task) -> Self {
-        // The run itself starts from the same seed; what is drawn here must not repeat in it.
+        // The run uses the same seed, so derive a different random stream here.
         let mut rng = Rng::new(seed ^ 0x5eed_0000_0000_0001);
         let mut tuning = Tuning::draw(&mut rng, task.stack);
         tuning.transport = task.transport.unwrap_or(tuning.transport);
@@ -138,7 +139,7 @@ impl Configuration {
         });
         draw.faults(task.profile);
         if matches!(task.profile, Profile::Lan | Profile::Lossy) {
-            // What a seed stood for before there were unreliable messages it still stands for.
+            // A separate random stream leaves the seed's other draws unchanged.
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0002);
             draw.unreliable_messages();
         }
@@ -154,32 +155,32 @@ impl Configuration {
         }
         if task.counters {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0005);
-            draw.counting();
+            draw.counter_ops();
         }
         let mut padding = 0;
         if task.states {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0006);
             padding = draw.states();
             if task.maps {
-                // A channel has one state. A map owns it, and does all fetching and providing.
+                // A channel has one state. The map owns it, and does all fetching and providing.
                 draw.schedule
                     .retain(|(_, a)| !matches!(a, Action::Fetch(..) | Action::Provide(..)));
             }
             tuning.state_window = draw.rng.chance(0.5).then(|| draw.rng.between(10_000, 100_000));
             if tuning.state_window.is_none() {
-                // With STATE_TRANSFER a state goes into one message.
+                // STATE_TRANSFER sends the state in a single message.
                 padding %= tuning.max_credits as usize / 2;
             }
         }
         if task.locks {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
-            draw.locking();
+            draw.lock_ops();
         }
         draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0008);
         tuning.uniform = task.is_ordered() && draw.rng.chance(0.5);
         tuning.uniform = task.is_ordered() && task.uniform.unwrap_or(tuning.uniform);
         if task.maps {
-            draw.changing();
+            draw.map_changes();
         }
         if task.rows {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0009);
@@ -215,15 +216,15 @@ struct Draw {
 }
 
 impl Draw {
-    fn at(&mut self, when: Duration, what: Action) {
-        self.schedule.push((when, what));
+    fn at(&mut self, when: Duration, event: Action) {
+        self.schedule.push((when, event));
     }
 
     fn within(&mut self, from: Duration, until: Duration) -> Duration {
         self.rng.duration(from, until)
     }
 
-    fn someone(&mut self) -> String {
+    fn random_node(&mut self) -> String {
         self.rng.pick(&self.names).cloned().unwrap_or_default()
     }
 
@@ -248,7 +249,7 @@ impl Draw {
             | Profile::Frozen
             | Profile::Star
             | Profile::Apart
-            | Profile::Strangers
+            | Profile::Foreign
             | Profile::OneWay => lan,
             Profile::Lossy => lossy(1.0),
             Profile::Churn | Profile::Mixed if self.rng.chance(0.5) => lossy(0.4),
@@ -277,13 +278,13 @@ impl Draw {
         }
     }
 
-    /// Draws messages of all kinds; returns the size of the largest.
+    /// Draws messages of all kinds. Returns the largest size in bytes.
     fn messages(&mut self, load: Workload) -> usize {
         let mut largest = 0;
         for _ in 0..load.messages {
             let when = self.within(load.from, load.until);
-            let from = self.someone();
-            let to = if self.rng.chance(0.4) { Some(self.someone()) } else { None };
+            let from = self.random_node();
+            let to = if self.rng.chance(0.4) { Some(self.random_node()) } else { None };
             let size = match self.rng.below(20) {
                 0..=7 => self.rng.between(8, 200),
                 8..=14 => self.rng.between(200, 3_000),
@@ -301,7 +302,7 @@ impl Draw {
             if self.rng.chance(0.05) {
                 message.sync = Some(self.sync());
             }
-            // Bursts fill windows and bundles; single messages find empty ones.
+            // Bursts fill windows and bundles, while single messages find them empty.
             let burst = if self.rng.chance(0.1) { self.rng.between(2, 8) } else { 1 };
             for _ in 0..burst {
                 self.at(when, Action::Send(from.clone(), message.clone()));
@@ -314,15 +315,15 @@ impl Draw {
         const MESSAGES: usize = 10;
         for _ in 0..MESSAGES {
             let when = self.within(FAULTS_FROM, FAULTS_UNTIL);
-            let from = self.someone();
-            let to = if self.rng.chance(0.4) { Some(self.someone()) } else { None };
+            let from = self.random_node();
+            let to = if self.rng.chance(0.4) { Some(self.random_node()) } else { None };
             let mut message = Outgoing::new(to.as_deref(), self.rng.between(8, 500) as usize);
             message.unreliable = true;
             self.at(when, Action::Send(from, message));
         }
     }
 
-    /// Half of what is sent reliably is waited for, with and without a time.
+    /// Makes half of the reliable sends synchronous, with or without a timeout.
     fn synchronous_sends(&mut self) {
         let levels = [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver];
         for (_, action) in &mut self.schedule {
@@ -338,7 +339,7 @@ impl Draw {
         }
     }
 
-    /// Flushes that closely follow sends, and periods in which an application fails.
+    /// Adds flushes that closely follow sends, and periods in which an application fails.
     fn flushes_and_failures(&mut self) {
         let sends = self.schedule.iter().filter(|(_, a)| matches!(a, Action::Send(..)));
         let moments: Vec<Duration> = sends.map(|(at, _)| *at).collect();
@@ -346,18 +347,18 @@ impl Draw {
             let after = self.rng.pick(&moments).copied().unwrap_or(FAULTS_FROM);
             let when = self.within(after, after + Duration::from_millis(3));
             let timeout = self.within(Duration::from_millis(1), Duration::from_secs(20));
-            let flush = Action::Flush(self.someone(), self.rng.chance(0.7).then_some(timeout));
+            let flush = Action::Flush(self.random_node(), self.rng.chance(0.7).then_some(timeout));
             self.at(when, flush);
         }
         for _ in 0..self.rng.between(0, 2) {
-            let (when, name) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.someone());
+            let (when, name) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.random_node());
             let until = self.within(when, when + Duration::from_secs(3));
             self.at(when, Action::Fail(name.clone(), true));
             self.at(until.min(FAULTS_UNTIL), Action::Fail(name, false));
         }
     }
 
-    /// Some of what all are sent and somebody waits for goes to a few of them only.
+    /// Restricts some synchronous multicasts to a subset of the members.
     fn subsets(&mut self) {
         for (_, action) in &mut self.schedule {
             let Action::Send(_, message) = action else { continue };
@@ -372,14 +373,14 @@ impl Draw {
         }
     }
 
-    /// Calls of all kinds, of all, some and one, some of which ask for more calls.
+    /// Adds RPCs of all kinds, including nested ones, to all members, a subset or one member.
     fn calls(&mut self) {
         const CALLS: usize = 80;
         for _ in 0..CALLS {
             let when = self.within(Duration::from_secs(2), FAULTS_UNTIL);
-            let from = self.someone();
-            let call = self.outcall();
-            // Several at once share requests' packets and answer each other's callers.
+            let from = self.random_node();
+            let call = self.outgoing_rpc();
+            // Simultaneous RPCs share packets, and their responses interleave.
             let burst = if self.rng.chance(0.1) { self.rng.between(2, 5) } else { 1 };
             for _ in 0..burst {
                 self.at(when, Action::Call(from.clone(), call.clone()));
@@ -387,10 +388,10 @@ impl Draw {
         }
     }
 
-    fn outcall(&mut self) -> Outcall {
+    fn outgoing_rpc(&mut self) -> OutgoingRpc {
         let to = match self.rng.below(10) {
             0..=4 => None,
-            5..=7 => Some(vec![self.someone()]),
+            5..=7 => Some(vec![self.random_node()]),
             _ => {
                 let mut some = self.names.clone();
                 self.rng.shuffle(&mut some);
@@ -415,15 +416,17 @@ impl Draw {
             7 | 8 => self.rng.between(500, 5_000),
             _ => self.rng.between(5_000, 15_000),
         } as usize;
-        let errand = match self.rng.below(20) {
-            0..=8 => Errand::Answer,
-            9..=12 => Errand::After(self.within(Duration::ZERO, Duration::from_secs(3))),
-            13..=15 => Errand::Fail,
-            16 => Errand::Unknown,
-            17 => Errand::Hang,
-            _ => Errand::Nest((self.rng.between(1, 3) as u8).min(max_nesting(self.names.len()))),
+        let behaviour = match self.rng.below(20) {
+            0..=8 => RpcBehaviour::Respond,
+            9..=12 => RpcBehaviour::After(self.within(Duration::ZERO, Duration::from_secs(3))),
+            13..=15 => RpcBehaviour::Fail,
+            16 => RpcBehaviour::Unknown,
+            17 => RpcBehaviour::Hang,
+            _ => RpcBehaviour::Nest(
+                (self.rng.between(1, 3) as u8).min(max_nesting(self.names.len())),
+            ),
         };
-        Outcall { to, wait, within, size, errand }
+        OutgoingRpc { to, wait, within, size, behaviour }
     }
 
     fn sync(&mut self) -> AckOptions {
@@ -442,10 +445,10 @@ impl Draw {
             Profile::Frozen => self.frozen(),
             Profile::Star => self.stars(),
             Profile::Apart => {
-                self.long_split();
+                self.long_partition();
                 self.churn(0, 2);
             }
-            Profile::Strangers => self.strangers(),
+            Profile::Foreign => self.foreign_traffic(),
             Profile::OneWay => {
                 self.one_way_cuts();
                 self.churn(2, 5);
@@ -463,7 +466,7 @@ impl Draw {
     fn churn(&mut self, low: u64, high: u64) {
         for _ in 0..self.rng.between(low, high) {
             let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(2));
-            let name = self.someone();
+            let name = self.random_node();
             let back = self.within(Duration::from_millis(200), Duration::from_secs(12));
             let down = match self.rng.below(5) {
                 0 | 1 => Action::Crash(name.clone()),
@@ -482,13 +485,13 @@ impl Draw {
         let mut when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(4));
         while when < FAULTS_UNTIL - Duration::from_secs(2) {
             if self.rng.chance(0.3) {
-                let (a, b) = (self.someone(), self.someone());
+                let (a, b) = (self.random_node(), self.random_node());
                 self.at(when, Action::Cut(a, b));
             } else {
                 let groups = self.groups();
                 self.at(when, Action::Partition(groups));
             }
-            // Some end before anybody can be suspected, some long after.
+            // Some partitions heal before any member can be suspected, others long after.
             let lasts = self.within(Duration::from_secs(1), Duration::from_secs(18));
             let heal = (when + lasts).min(FAULTS_UNTIL);
             self.at(heal, Action::Heal);
@@ -496,33 +499,33 @@ impl Draw {
         }
     }
 
-    fn long_split(&mut self) {
+    fn long_partition(&mut self) {
         let (when, groups) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.groups());
         self.at(when, Action::Partition(groups));
         let lasts = self.within(Duration::from_secs(60), Duration::from_secs(300));
         self.at(FAULTS_UNTIL + lasts, Action::Heal);
     }
 
-    fn strangers(&mut self) {
+    fn foreign_traffic(&mut self) {
         for _ in 0..self.rng.between(1, 20) {
-            let (when, name) = (self.within(Duration::ZERO, FAULTS_UNTIL), self.someone());
+            let (when, name) = (self.within(Duration::ZERO, FAULTS_UNTIL), self.random_node());
             let times = self.rng.between(1, 30) as u32;
-            self.at(when, Action::ForeignTrafficLog(name, times));
+            self.at(when, Action::ForeignTraffic(name, times));
         }
     }
 
-    /// Cuts that last longer than failure detection takes.
+    /// Adds one-way cuts that outlast failure detection.
     fn one_way_cuts(&mut self) {
         let when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(4));
         for _ in 0..self.rng.between(1, 2) {
-            let (a, b) = (self.someone(), self.someone());
+            let (a, b) = (self.random_node(), self.random_node());
             self.at(when, Action::Cut(a, b));
         }
         let lasts = self.within(Duration::from_secs(12), Duration::from_secs(24));
         self.at((when + lasts).min(FAULTS_UNTIL), Action::Heal);
     }
 
-    /// Nobody reaches anybody.
+    /// Adds periods in which every node is isolated.
     fn outages(&mut self) {
         let mut when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(4));
         while when < FAULTS_UNTIL - Duration::from_secs(1) {
@@ -539,22 +542,22 @@ impl Draw {
         for _ in 0..self.rng.between(1, 4) {
             let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(1));
             let lasts = self.within(Duration::from_millis(200), Duration::from_secs(20));
-            let (name, until) = (self.someone(), (when + lasts).min(FAULTS_UNTIL));
+            let (name, until) = (self.random_node(), (when + lasts).min(FAULTS_UNTIL));
             let (begin, end) = if self.rng.chance(0.6) {
                 (Action::Freeze(name.clone()), Action::Resume(name))
             } else {
-                let (nothing, everything) = (Appetite::Nothing, Appetite::Everything);
-                (Action::Appetite(name.clone(), nothing), Action::Appetite(name, everything))
+                let (nothing, everything) = (Consumption::Stopped, Consumption::Unlimited);
+                (Action::Consumption(name.clone(), nothing), Action::Consumption(name, everything))
             };
             self.at(when, begin);
             self.at(until, end);
         }
     }
 
-    /// All but one stop reaching each other, for longer than failure detection takes.
+    /// Cuts all links except those of one hub node, for 3 to 20 s.
     fn stars(&mut self) {
         let when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(8));
-        let hub = self.someone();
+        let hub = self.random_node();
         let outer: Vec<String> = self.names.iter().filter(|n| **n != hub).cloned().collect();
         for a in &outer {
             for b in outer.iter().filter(|b| *b != a) {
@@ -582,7 +585,7 @@ impl Draw {
             let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(1));
             let lasts = self.within(Duration::from_millis(500), Duration::from_secs(15));
             let until = (when + lasts).min(FAULTS_UNTIL);
-            let name = self.someone();
+            let name = self.random_node();
             let (begin, end) = match self.rng.below(5) {
                 0 => (Action::Freeze(name.clone()), Action::Resume(name)),
                 1 => {
@@ -590,14 +593,14 @@ impl Draw {
                     (Action::Slow(name.clone(), by), Action::Slow(name, Duration::ZERO))
                 }
                 2 => (
-                    Action::Appetite(name.clone(), Appetite::Nothing),
-                    Action::Appetite(name, Appetite::Everything),
+                    Action::Consumption(name.clone(), Consumption::Stopped),
+                    Action::Consumption(name, Consumption::Unlimited),
                 ),
                 3 => {
-                    let rate = Appetite::Rate(self.rng.between(2_000, 50_000));
+                    let rate = Consumption::Rate(self.rng.between(2_000, 50_000));
                     (
-                        Action::Appetite(name.clone(), rate),
-                        Action::Appetite(name, Appetite::Everything),
+                        Action::Consumption(name.clone(), rate),
+                        Action::Consumption(name, Consumption::Unlimited),
                     )
                 }
                 _ => (Action::Reset(name.clone()), Action::Reset(name)),

@@ -1,19 +1,19 @@
-//! What applications do with what they share: counters, a map, states and locks.
+//! Workloads for counters, the map, state transfer and locks.
 
 use super::{Action, COUNTERS, Draw, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS};
-use crate::cluster::Provision;
+use crate::cluster::StatePolicy;
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::wire::Value;
 
 impl Draw {
-    /// Counters are added to, compared and read by everybody, more often while faults begin.
-    pub(super) fn counting(&mut self) {
-        const USES: u64 = 150;
-        for _ in 0..USES {
+    /// Adds counter operations of all kinds by random members.
+    pub(super) fn counter_ops(&mut self) {
+        const OPERATIONS: u64 = 150;
+        for _ in 0..OPERATIONS {
             let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
-            let name = self.someone();
+            let name = self.random_node();
             let counter = *self.rng.pick(&COUNTERS).unwrap_or(&COUNTERS[0]);
             let action = match self.rng.below(10) {
                 0..=2 => CounterAction::Get,
@@ -23,7 +23,7 @@ impl Draw {
                     let expected = self.rng.below(3) as i64;
                     CounterAction::CompareAndSwap { expected, update }
                 }
-                // What was added is told from what was not by the sum.
+                // Random deltas let the sum reveal which additions took effect.
                 _ => CounterAction::AddAndGet(self.rng.between(1, 1_000) as i64),
             };
             let within = self.within(Duration::from_millis(50), Duration::from_secs(20));
@@ -31,8 +31,9 @@ impl Draw {
         }
     }
 
-    /// Everybody changes the same few keys, often two at the same moment. No value is put twice.
-    pub(super) fn changing(&mut self) {
+    /// Adds changes to a few keys by random members, often two at the same instant. Every value is
+    /// unique.
+    pub(super) fn map_changes(&mut self) {
         const MOMENTS: i32 = 100;
         for moment in 0..MOMENTS {
             let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
@@ -44,15 +45,15 @@ impl Draw {
                     1 => Change::PutIfAbsent { key, value },
                     _ => Change::Put { key, value },
                 };
-                let name = self.someone();
+                let name = self.random_node();
                 let within = self.within(Duration::from_millis(50), Duration::from_secs(20));
                 self.at(when, Action::Change(name, change, within));
             }
         }
     }
 
-    /// Most nodes begin with a state, members ask for one now and then, and some applications do not
-    /// give theirs for a while. How much is in every state that means nothing.
+    /// Adds a state transfer to most starts, some later transfers, and possibly a period in which
+    /// an application provides no state. Returns the state padding in bytes.
     pub(super) fn states(&mut self) -> usize {
         const FETCHES: usize = 6;
         let (shortest, longest) = (Duration::from_millis(100), Duration::from_secs(20));
@@ -70,18 +71,19 @@ impl Draw {
         }
         for _ in 0..FETCHES {
             let when = self.within(Duration::from_secs(2), FAULTS_UNTIL);
-            // While a state comes no view does, and when all faults are over there must be one.
+            // A state transfer holds back views, so it must end with the faults for the group to
+            // converge.
             let within = self.within(shortest, longest).min(FAULTS_UNTIL - when);
-            let name = self.someone();
-            let from = self.rng.chance(0.3).then(|| self.someone());
+            let name = self.random_node();
+            let from = self.rng.chance(0.3).then(|| self.random_node());
             self.at(when, Action::Fetch(name, from, within));
         }
         if self.rng.chance(0.3) {
-            let (name, from) = (self.someone(), self.within(FAULTS_FROM, FAULTS_UNTIL));
+            let (name, from) = (self.random_node(), self.within(FAULTS_FROM, FAULTS_UNTIL));
             let refuses = self.rng.chance(0.5);
-            let how = if refuses { Provision::Refuses } else { Provision::Silent };
+            let how = if refuses { StatePolicy::Refuses } else { StatePolicy::Silent };
             self.at(from, Action::Provide(name.clone(), how));
-            self.at(FAULTS_UNTIL, Action::Provide(name, Provision::Gives));
+            self.at(FAULTS_UNTIL, Action::Provide(name, StatePolicy::Provides));
         }
         match self.rng.below(3) {
             0 => 0,
@@ -90,12 +92,12 @@ impl Draw {
         }
     }
 
-    /// Everybody wants the same few locks, for short and long.
-    pub(super) fn locking(&mut self) {
-        const USES: u64 = 120;
-        for _ in 0..USES {
+    /// Adds contended acquisitions of a few locks, with short and long hold times.
+    pub(super) fn lock_ops(&mut self) {
+        const OPERATIONS: u64 = 120;
+        for _ in 0..OPERATIONS {
             let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
-            let name = self.someone();
+            let name = self.random_node();
             let lock = *self.rng.pick(&LOCKS).unwrap_or(&LOCKS[0]);
             let within = match self.rng.below(5) {
                 0 => Duration::ZERO,
@@ -103,7 +105,7 @@ impl Draw {
                 _ => self.within(Duration::from_millis(500), Duration::from_secs(15)),
             };
             let hold = match self.rng.below(20) {
-                // Longer than it takes to exclude its holder.
+                // Longer than it takes to exclude the holder.
                 0 => self.within(Duration::from_secs(8), Duration::from_secs(20)),
                 1..=3 => self.within(Duration::from_secs(1), Duration::from_secs(8)),
                 _ => self.within(Duration::ZERO, Duration::from_millis(800)),

@@ -10,7 +10,7 @@ const LARGEST: u64 = 200_000;
 const LARGEST_UNRELIABLE: usize = 500;
 
 impl Draw {
-    /// Each flag is set independently, with a frequency that differs from seed to seed.
+    /// Sets each flag independently, with a probability that varies by seed.
     pub(super) fn flags(&mut self) {
         let flags = [
             Flags::NO_FC,
@@ -38,8 +38,8 @@ impl Draw {
         }
     }
 
-    /// Draws payload kinds, and sizes at the edges: empty, tiny, around a multiple of `frag_size`,
-    /// many fragments. Returns the largest size.
+    /// Draws payload kinds and edge-case sizes: empty, tiny, around a multiple of `frag_size`, and
+    /// many fragments. Returns the largest size in bytes.
     pub(super) fn payloads(&mut self, frag_size: u64) -> usize {
         let mut largest = 0;
         for (_, action) in &mut self.schedule {

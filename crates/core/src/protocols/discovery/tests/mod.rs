@@ -1,4 +1,4 @@
-//! Tests of discovery alone.
+//! Tests of discovery in isolation.
 
 mod vectors;
 
@@ -29,7 +29,7 @@ fn hosts(ports: &[u16]) -> Vec<SocketAddr> {
     ports.iter().map(|p| ([127, 0, 0, 1], *p).into()).collect()
 }
 
-/// What member `m` says of itself.
+/// Returns the description that member `m` gives of itself.
 fn data(m: u64, server: bool, coordinator: bool) -> PingData {
     PingData {
         sender: Some(id(m).into()),
@@ -49,7 +49,7 @@ fn message(prot: wire::ProtId, header: PingHeader, list: &[PingData]) -> wire::M
         .with_header(prot, Header::Ping(header))
 }
 
-fn answer(of: PingData) -> wire::Message {
+fn response(of: PingData) -> wire::Message {
     let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
     wire::Message { dest: Some(id(1).into()), ..message(wire::ProtId::PING, header, &[of]) }
 }
@@ -67,7 +67,7 @@ fn join(s: &mut Solo) {
     }));
 }
 
-/// The reports that reached the layers above, oldest first.
+/// Returns the reports that reached the layers above, oldest first.
 fn found(s: &Solo) -> Vec<(Purpose, Vec<Uuid>)> {
     let events = s.above.lock().unwrap();
     let reports = events.iter().filter_map(|(_, e)| match e {
@@ -79,7 +79,7 @@ fn found(s: &Solo) -> Vec<(Purpose, Vec<Uuid>)> {
     reports.collect()
 }
 
-/// Discovery messages that were sent: header, description, destination.
+/// Returns the header, descriptions and destination of each discovery message that was sent.
 fn sent(s: &mut Solo) -> Vec<(PingHeader, Vec<PingData>, Option<Address>)> {
     let parts = s.sent().into_iter().filter_map(|m| {
         let (_, header) = m.headers.iter().next()?;
@@ -94,7 +94,7 @@ fn ms(n: u64) -> Duration {
 }
 
 #[test]
-fn a_joiner_multicasts_a_request_that_describes_it_as_a_client() {
+fn joiner_request_describes_it_as_client() {
     let mut s = member(1, ping());
     join(&mut s);
     let m = s.sent().remove(0);
@@ -106,7 +106,7 @@ fn a_joiner_multicasts_a_request_that_describes_it_as_a_client() {
 }
 
 #[test]
-fn nobody_answers_and_the_wait_ends_once_with_nothing() {
+fn search_without_responses_reports_empty_once() {
     let mut s = member(1, ping());
     join(&mut s);
     s.run(ms(999));
@@ -116,7 +116,7 @@ fn nobody_answers_and_the_wait_ends_once_with_nothing() {
 }
 
 #[test]
-fn a_request_without_answer_is_repeated_until_the_wait_is_over() {
+fn discovery_request_is_repeated_until_timeout() {
     let mut s = member(1, ping());
     join(&mut s);
     assert_eq!(sent(&mut s).len(), 1);
@@ -129,10 +129,10 @@ fn a_request_without_answer_is_repeated_until_the_wait_is_over() {
 }
 
 #[test]
-fn a_request_with_an_answer_is_not_repeated() {
+fn discovery_request_is_not_repeated_after_response() {
     let mut s = member(1, ping());
     join(&mut s);
-    s.arrive(2, answer(data(2, true, false)));
+    s.arrive(2, response(data(2, true, false)));
     let _ = s.sent();
     s.run(ms(2_000));
     assert_eq!(sent(&mut s).len(), 0);
@@ -140,12 +140,12 @@ fn a_request_with_an_answer_is_not_repeated() {
 }
 
 #[test]
-fn the_first_answer_of_a_coordinator_ends_the_wait() {
+fn coordinator_response_ends_search() {
     let mut s = member(1, ping());
     join(&mut s);
-    s.arrive(3, answer(data(3, true, false)));
+    s.arrive(3, response(data(3, true, false)));
     assert_eq!(found(&s), []);
-    s.arrive(2, answer(data(2, true, true)));
+    s.arrive(2, response(data(2, true, true)));
     assert_eq!(found(&s), [(Purpose::Join, [id(2), id(3)].into())]);
     s.run(ms(5_000));
     assert_eq!(found(&s).len(), 1);
@@ -160,41 +160,41 @@ fn other_joiners_are_found_by_their_requests() {
     assert_eq!(found(&s), [(Purpose::Join, [id(2)].into())]);
 }
 
-/// What member 1, a joiner, sent to member 2.
-fn answers(s: &mut Solo) -> usize {
+/// Returns the number of messages that member 1, a joiner, sent to member 2.
+fn responses(s: &mut Solo) -> usize {
     sent(s).iter().filter(|(_, _, dest)| *dest == Some(id(2).into())).count()
 }
 
 #[test]
-fn a_joiner_answers_another_one_when_no_coordinator_has_done_so() {
+fn joiner_responds_to_joiner_after_delay() {
     let mut s = member(1, ping());
     join(&mut s);
     s.arrive(2, request(data(2, false, false), true));
     s.run(ms(49));
-    assert_eq!(answers(&mut s), 0);
+    assert_eq!(responses(&mut s), 0);
     s.run(ms(1));
-    assert_eq!(answers(&mut s), 1);
+    assert_eq!(responses(&mut s), 1);
     s.run(ms(500));
-    assert_eq!(answers(&mut s), 0, "once");
+    assert_eq!(responses(&mut s), 0, "once");
 }
 
 #[test]
-fn of_many_that_join_together_none_answers_another() {
+fn joiner_stays_silent_once_coordinator_is_found() {
     let mut s = member(1, ping());
     join(&mut s);
     s.arrive(2, request(data(2, false, false), true));
-    s.arrive(3, answer(data(3, true, true)));
+    s.arrive(3, response(data(3, true, true)));
     s.arrive(2, request(data(2, false, false), true));
     s.run(ms(500));
-    assert_eq!(answers(&mut s), 0, "the coordinator answers");
+    assert_eq!(responses(&mut s), 0, "the coordinator responds");
     join(&mut s);
     s.arrive(2, request(data(2, false, false), true));
     s.run(ms(100));
-    assert_eq!(answers(&mut s), 1, "it could not be joined: who is the coordinator is open again");
+    assert_eq!(responses(&mut s), 1, "a new search forgets the previous coordinator");
 }
 
 #[test]
-fn over_tcp_a_joiner_answers_at_once_as_the_coordinator_may_not_have_been_asked() {
+fn tcpping_joiner_responds_immediately() {
     let config = TcpPingConfig {
         initial_hosts: hosts(&[7001, 7002]).into_iter().map(Into::into).collect(),
         ..TcpPingConfig::default()
@@ -205,11 +205,11 @@ fn over_tcp_a_joiner_answers_at_once_as_the_coordinator_may_not_have_been_asked(
     let header =
         PingHeader { kind: PingKind::Request, cluster: Some("test".into()), initial: true };
     s.arrive(2, message(wire::ProtId::TCPPING, header, &[data(2, false, false)]));
-    assert_eq!(answers(&mut s), 1);
+    assert_eq!(responses(&mut s), 1);
 }
 
 #[test]
-fn a_member_that_asks_for_addresses_is_not_taken_for_a_joiner() {
+fn address_request_does_not_count_as_joiner() {
     let mut s = member(1, ping());
     join(&mut s);
     s.arrive(2, request(data(2, false, false), false));
@@ -218,21 +218,21 @@ fn a_member_that_asks_for_addresses_is_not_taken_for_a_joiner() {
 }
 
 #[test]
-fn for_other_purposes_each_answer_is_reported_at_once() {
+fn non_join_responses_are_reported_immediately() {
     let mut s = member(1, ping());
     s.event_down(Event::Discovery(DiscoveryEvent::FindMembers {
         purpose: Purpose::Merge,
         wanted: None,
     }));
     assert!(!sent(&mut s)[0].0.initial);
-    s.arrive(2, answer(data(2, true, true)));
-    s.arrive(3, answer(data(3, true, false)));
+    s.arrive(2, response(data(2, true, true)));
+    s.arrive(3, response(data(3, true, false)));
     let each = [(Purpose::Merge, [id(2)].into()), (Purpose::Merge, [id(3)].into())];
     assert_eq!(found(&s), each);
 }
 
 #[test]
-fn answers_state_the_role_in_the_installed_view() {
+fn responses_state_role_in_installed_view() {
     let mut s = member(1, ping());
     let ask = |s: &mut Solo| {
         s.arrive(5, request(data(5, false, false), true));
@@ -260,7 +260,7 @@ fn a_leaving_member_ignores_discovery() {
 }
 
 #[test]
-fn only_who_is_wanted_answers() {
+fn only_wanted_member_responds() {
     let mut s = member(1, ping());
     let mut ask = |wanted: u64| {
         let wanted = Some([Address::from(id(wanted))].into());
@@ -271,7 +271,7 @@ fn only_who_is_wanted_answers() {
 }
 
 #[test]
-fn low_ranks_alone_answer_joiners_if_so_configured() {
+fn max_rank_to_reply_limits_responses_to_joiners() {
     let config = PingConfig { max_rank_to_reply: 1, ..PingConfig::default() };
     let mut s = member(1, Discovery::new(config));
     s.install(view(1, &[2, 1]));
@@ -283,10 +283,10 @@ fn low_ranks_alone_answer_joiners_if_so_configured() {
 }
 
 #[test]
-fn the_whole_cache_is_returned_if_so_configured() {
+fn return_entire_cache_lists_known_members() {
     let config = PingConfig { return_entire_cache: true, ..PingConfig::default() };
     let mut s = member(1, Discovery::new(config));
-    s.arrive(2, answer(data(2, true, false)));
+    s.arrive(2, response(data(2, true, false)));
     s.arrive(5, request(data(5, false, false), true));
     let (_, list, _) = sent(&mut s).remove(0);
     let named: Vec<_> = list.iter().filter_map(|d| d.sender.as_ref()?.uuid()).collect();
@@ -294,21 +294,21 @@ fn the_whole_cache_is_returned_if_so_configured() {
 }
 
 #[test]
-fn names_and_addresses_are_learned_and_the_transport_is_told() {
+fn learned_address_is_stored_and_reported() {
     let mut s = member(1, ping());
-    s.arrive(2, answer(data(2, true, false)));
+    s.arrive(2, response(data(2, true, false)));
     let book = &s.stack.group().addresses;
     assert_eq!(book.physical(id(2)), Some(at(2)));
     assert_eq!(book.name(id(2)).map(|n| String::from(&**n)), Some("M2".into()));
-    let told = |(dir, e): &(Dir, Event)| {
+    let is_learned = |(dir, e): &(Dir, Event)| {
         *dir == Dir::Down
             && matches!(e, Event::Discovery(DiscoveryEvent::AddressLearned(m)) if *m == id(2))
     };
-    assert!(s.below.lock().unwrap().iter().any(told));
+    assert!(s.below.lock().unwrap().iter().any(is_learned));
 }
 
 #[test]
-fn requests_of_another_cluster_leave_no_trace() {
+fn request_of_other_cluster_is_ignored() {
     let mut s = member(1, ping());
     let header =
         PingHeader { kind: PingKind::Request, cluster: Some("other".into()), initial: true };
@@ -319,38 +319,38 @@ fn requests_of_another_cluster_leave_no_trace() {
 }
 
 #[test]
-fn nonsense_is_counted() {
+fn malformed_responses_are_counted() {
     let mut s = member(1, ping());
-    let mut m = answer(data(2, true, true));
+    let mut m = response(data(2, true, true));
     m.body = Body::bytes(&b"\x7f\xff\xff\xff"[..]);
     s.arrive(2, m);
-    let nobody =
+    let without_uuid =
         PingData { sender: Some(Address::Ip(IpAddress::from(at(2)))), ..data(2, true, true) };
-    s.arrive(2, answer(nobody));
+    s.arrive(2, response(without_uuid));
     assert_eq!(s.stack.dropped(DropReason::Malformed), 2);
 }
 
 #[test]
-fn an_unknown_member_is_asked_for_by_name() {
+fn unknown_addresses_share_one_request() {
     let mut s = member(1, ping());
-    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(7))));
-    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(8))));
+    s.event_up(Event::Discovery(DiscoveryEvent::AddressNeeded(id(7))));
+    s.event_up(Event::Discovery(DiscoveryEvent::AddressNeeded(id(8))));
     s.run(ms(0));
     let requests = sent(&mut s);
     assert_eq!(requests.len(), 1);
     let (h, list, dest) = &requests[0];
     assert_eq!((h.kind, h.initial, dest), (PingKind::Request, false, &None));
     assert_eq!(list[0].wanted, Some([id(7).into(), id(8).into()].into()));
-    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(7))));
+    s.event_up(Event::Discovery(DiscoveryEvent::AddressNeeded(id(7))));
     s.run(ms(1_999));
     assert_eq!(sent(&mut s).len(), 0);
 }
 
 #[test]
-fn a_limit_of_no_member_per_request_does_not_keep_the_timer_busy() {
+fn zero_member_limit_does_not_spin_timer() {
     let config = PingConfig { max_members_in_discovery_request: 0, ..PingConfig::default() };
     let mut s = member(1, Discovery::new(config));
-    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(7))));
+    s.event_up(Event::Discovery(DiscoveryEvent::AddressNeeded(id(7))));
     for _ in 0..3 {
         s.stack.advance(s.now, false);
     }
@@ -358,7 +358,7 @@ fn a_limit_of_no_member_per_request_does_not_keep_the_timer_busy() {
 }
 
 #[test]
-fn a_message_that_describes_too_many_members_is_nonsense() {
+fn oversized_member_list_is_malformed() {
     let mut s = member(1, ping());
     let many = |n| alloc::vec![data(2, true, false); n];
     let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
@@ -369,16 +369,16 @@ fn a_message_that_describes_too_many_members_is_nonsense() {
 }
 
 #[test]
-fn unknown_members_of_a_view_are_asked_for_at_once() {
+fn unknown_view_members_are_looked_up_immediately() {
     let mut s = member(1, ping());
-    s.arrive(2, answer(data(2, true, true)));
+    s.arrive(2, response(data(2, true, true)));
     s.install(view(1, &[2, 1, 3]));
     s.run(ms(0));
     assert_eq!(sent(&mut s)[0].1[0].wanted, Some([id(3).into()].into()));
 }
 
 #[test]
-fn over_tcp_every_port_of_the_range_is_asked_but_the_own_one() {
+fn tcpping_probes_port_range_except_own_port() {
     let config = TcpPingConfig {
         initial_hosts: hosts(&[7000]).into_iter().map(Into::into).collect(),
         ..TcpPingConfig::default()
@@ -391,7 +391,7 @@ fn over_tcp_every_port_of_the_range_is_asked_but_the_own_one() {
 }
 
 #[test]
-fn hosts_that_were_heard_of_are_asked_too_up_to_a_limit() {
+fn dynamic_hosts_are_probed_and_bounded() {
     let config = TcpPingConfig { max_dynamic_hosts: 1, ..TcpPingConfig::default() };
     let mut d = tcpping(config);
     d.remember_host(at(20));
@@ -403,7 +403,7 @@ fn hosts_that_were_heard_of_are_asked_too_up_to_a_limit() {
 }
 
 #[test]
-fn over_tcp_the_coordinator_tells_old_and_new_members_of_each_other() {
+fn tcpping_coordinator_disseminates_addresses() {
     let mut s = member(1, tcpping(TcpPingConfig::default()));
     for m in [2, 3] {
         let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
@@ -413,9 +413,9 @@ fn over_tcp_the_coordinator_tells_old_and_new_members_of_each_other() {
     s.install(view(1, &[1, 2]));
     let _ = s.sent();
     s.install(view(2, &[1, 2, 3]));
-    let told = sent(&mut s);
+    let updates = sent(&mut s);
     let about = |to: u64| -> Vec<PingData> {
-        let mine = told.iter().filter(|(_, _, dest)| *dest == Some(id(to).into()));
+        let mine = updates.iter().filter(|(_, _, dest)| *dest == Some(id(to).into()));
         mine.flat_map(|(_, list, _)| list.clone()).collect()
     };
     assert_eq!(about(2), [data(3, true, false)]);
@@ -423,7 +423,7 @@ fn over_tcp_the_coordinator_tells_old_and_new_members_of_each_other() {
 }
 
 #[test]
-fn over_tcp_the_coordinator_answers_for_a_member_that_the_request_cannot_reach() {
+fn tcpping_coordinator_responds_for_other_members() {
     let mut s = member(1, tcpping(TcpPingConfig::default()));
     let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
     s.arrive(2, message(wire::ProtId::TCPPING, header, &[data(2, false, false)]));
@@ -439,7 +439,7 @@ fn over_tcp_the_coordinator_answers_for_a_member_that_the_request_cannot_reach()
 }
 
 #[test]
-fn over_tcp_only_the_coordinator_tells() {
+fn tcpping_non_coordinator_does_not_disseminate() {
     let mut s = member(1, tcpping(TcpPingConfig::default()));
     s.install(view(1, &[2, 1]));
     s.install(view(2, &[2, 1, 3]));
@@ -459,7 +459,7 @@ fn two_joiners_find_each_other() {
 }
 
 #[test]
-fn a_joiner_finds_the_coordinator_although_its_first_request_is_lost() {
+fn discovery_survives_lost_first_request() {
     let mut both = [member(1, ping()), member(2, ping())];
     both[0].install(view(1, &[1]));
     both[0].event_down(Event::Membership(MembershipEvent::BecomeServer));
@@ -470,7 +470,7 @@ fn a_joiner_finds_the_coordinator_although_its_first_request_is_lost() {
     assert_eq!(found(&both[1]), [(Purpose::Join, [id(1)].into())]);
 }
 
-fn asks(ports: &[u16]) -> Solo {
+fn tcp_joiner(ports: &[u16]) -> Solo {
     let config = TcpPingConfig {
         initial_hosts: hosts(ports).into_iter().map(Into::into).collect(),
         port_range: 0,
@@ -481,28 +481,28 @@ fn asks(ports: &[u16]) -> Solo {
     s
 }
 
-fn nobody_at(s: &mut Solo, ports: &[u16]) {
+fn refuse_at(s: &mut Solo, ports: &[u16]) {
     for at in hosts(ports) {
         s.event_up(Event::Discovery(DiscoveryEvent::ConnectionRefused(Some(at))));
     }
 }
 
 #[test]
-fn the_wait_ends_when_every_address_that_was_asked_refuses() {
-    let mut s = asks(&[7002, 7003]);
-    nobody_at(&mut s, &[7002]);
+fn search_ends_when_all_addresses_refuse() {
+    let mut s = tcp_joiner(&[7002, 7003]);
+    refuse_at(&mut s, &[7002]);
     s.run(ms(10));
     assert_eq!(found(&s), []);
-    nobody_at(&mut s, &[7003]);
+    refuse_at(&mut s, &[7003]);
     assert_eq!(found(&s), [(Purpose::Join, [].into())]);
     s.run(ms(5_000));
     assert_eq!(found(&s).len(), 1, "reported once");
 }
 
 #[test]
-fn an_address_that_is_silent_is_waited_for() {
-    let mut s = asks(&[7002, 7003]);
-    nobody_at(&mut s, &[7003, 7003, 7099]);
+fn search_waits_for_silent_address() {
+    let mut s = tcp_joiner(&[7002, 7003]);
+    refuse_at(&mut s, &[7003, 7003, 7099]);
     s.run(ms(1_999));
     assert_eq!(found(&s), []);
     s.run(ms(1));
@@ -510,24 +510,24 @@ fn an_address_that_is_silent_is_waited_for() {
 }
 
 #[test]
-fn who_heard_of_another_joiner_waits_although_all_that_were_asked_refuse() {
-    let mut s = asks(&[7003]);
+fn search_continues_if_another_joiner_was_found() {
+    let mut s = tcp_joiner(&[7003]);
     let cluster = Some("test".to_string());
     let header = PingHeader { kind: PingKind::Request, cluster, initial: true };
     s.arrive(2, message(wire::ProtId::TCPPING, header, &[data(2, false, false)]));
-    nobody_at(&mut s, &[7003]);
+    refuse_at(&mut s, &[7003]);
     assert_eq!(found(&s), []);
 }
 
 #[test]
-fn who_asks_nobody_does_not_wait() {
-    let mut s = asks(&[]);
+fn search_without_hosts_ends_immediately() {
+    let mut s = tcp_joiner(&[]);
     s.run(ms(1));
     assert_eq!(found(&s), [(Purpose::Join, [].into())]);
 }
 
 #[test]
-fn the_first_on_a_hub_does_not_wait() {
+fn first_member_on_hub_does_not_wait() {
     let mut s = member(1, Discovery::new(LocalPingConfig::default()));
     join(&mut s);
     s.event_up(Event::Discovery(DiscoveryEvent::ConnectionRefused(None)));

@@ -1,6 +1,6 @@
-//! What discovery puts on the wire, byte for byte what JGroups 5.5.6 sends: the vectors
-//! `dgram_ping_req`, `dgram_ping_rsp` and `dgram_tcpping_req`, and the request of the capture
-//! `tcp3-join-leave` as a stream.
+//! Checks that discovery sends the same bytes as JGroups 5.5.6. Uses the vectors `dgram_ping_req`,
+//! `dgram_ping_rsp` and `dgram_tcpping_req`, and the request in the stream capture
+//! `tcp3-join-leave`.
 
 use crate::node::{Bound, LinkConfig, Node, NodeEnv, RawEvent, RawOp};
 use crate::protocols::discovery::*;
@@ -53,7 +53,7 @@ fn node_with(
     node
 }
 
-/// Looks for members as soon as it is connected; stands for GMS.
+/// A stub for GMS that starts discovery on connect.
 #[derive(Debug)]
 struct Joiner;
 
@@ -132,12 +132,12 @@ fn probed(me: (Uuid, &str, u16), events: Events) -> Node {
 }
 
 #[test]
-fn a_multicast_request_is_that_of_jgroups() {
+fn ping_request_matches_jgroups() {
     assert_eq!(sent(&mut udp((B, "B", 7801))), [PING_REQ]);
 }
 
 #[test]
-fn a_request_by_address_is_that_of_jgroups() {
+fn tcpping_request_matches_jgroups() {
     let hosts = TcpPingConfig {
         initial_hosts: [crate::Endpoint::Addr(([127, 0, 0, 1], 7800).into())].into(),
         port_range: 0,
@@ -149,7 +149,7 @@ fn a_request_by_address_is_that_of_jgroups() {
 }
 
 #[test]
-fn over_a_stream_the_request_follows_the_handshake() {
+fn stream_request_follows_handshake() {
     let hosts = TcpPingConfig {
         initial_hosts: [crate::Endpoint::Addr(([127, 0, 0, 1], 17800).into())].into(),
         port_range: 0,
@@ -168,7 +168,7 @@ fn over_a_stream_the_request_follows_the_handshake() {
 }
 
 #[test]
-fn the_answer_of_a_coordinator_is_that_of_jgroups() {
+fn coordinator_response_matches_jgroups() {
     let mut a = udp((A, "A", 7800));
     let _ = sent(&mut a);
     let view = Arc::new(View::new(0, A, [A]));
@@ -182,7 +182,7 @@ fn the_answer_of_a_coordinator_is_that_of_jgroups() {
 }
 
 #[test]
-fn a_request_of_jgroups_tells_name_and_place() {
+fn jgroups_request_provides_name_and_address() {
     let mut a = udp((A, "A", 7800));
     let from = ([127, 0, 0, 1], 7801).into();
     a.receive(Time::ZERO, RawEvent::Datagram { from, bytes: bytes(PING_REQ) });
@@ -192,7 +192,7 @@ fn a_request_of_jgroups_tells_name_and_place() {
 }
 
 #[test]
-fn the_answer_of_jgroups_ends_the_search() {
+fn jgroups_response_ends_search() {
     let events = Arc::default();
     let mut b = probed((B, "B", 7801), Arc::clone(&events));
     let from = ([127, 0, 0, 1], 7800).into();
@@ -204,22 +204,22 @@ fn the_answer_of_jgroups_ends_the_search() {
         first_hand: true,
         physical: Some(from),
     };
-    let told = |(_, ev): &(Dir, Event)| match ev {
+    let is_result = |(_, ev): &(Dir, Event)| match ev {
         Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }) => {
             *members == [found.clone()]
         }
         _ => false,
     };
-    assert!(events.lock().unwrap().iter().any(told));
+    assert!(events.lock().unwrap().iter().any(is_result));
 }
 
-fn on_a_group_of_its_own(me: (Uuid, &str, u16)) -> Node {
+fn mping_node(me: (Uuid, &str, u16)) -> Node {
     node(me, b"cluster", TcpConfig::default(), MpingConfig::default())
 }
 
-/// The request that a joiner multicasts on the group of MPING.
+/// Returns the request that a joiner multicasts on the MPING group.
 fn mping_request() -> Bytes {
-    let mut b = on_a_group_of_its_own((B, "B", 7801));
+    let mut b = mping_node((B, "B", 7801));
     let datagrams = core::iter::from_fn(|| b.poll_raw()).filter_map(|op| match op {
         RawOp::Datagram { to: crate::node::Cast::Discovery, bytes, .. } => Some(bytes),
         _ => None,
@@ -229,7 +229,7 @@ fn mping_request() -> Bytes {
 }
 
 #[test]
-fn a_request_on_a_group_of_its_own_is_a_bare_message() {
+fn mping_request_is_a_bare_message() {
     let m = wire::mping::decode(mping_request()).unwrap();
     assert_eq!((m.src.clone(), m.dest.clone(), m.headers.len()), (Some(B.into()), None, 1));
     let Some(Header::Ping(h)) = m.headers.get(wire::ProtId::MPING) else { panic!("{m:?}") };
@@ -239,20 +239,20 @@ fn a_request_on_a_group_of_its_own_is_a_bare_message() {
     assert_eq!(list[0].physical.as_ref().and_then(wire::IpAddress::socket_addr), Some(at(7801)));
 }
 
-/// When joiners answer joiners.
-fn after_the_coordinator(a: &mut Node) {
-    let then = Time::ZERO + crate::protocols::discovery::AFTER_COORDINATOR;
+/// Advances time until a joiner sends its delayed responses to other joiners.
+fn pass_response_delay(a: &mut Node) {
+    let then = Time::ZERO + crate::protocols::discovery::JOINER_RESPONSE_DELAY;
     a.end_turn(Time::ZERO);
     a.advance(then, false);
     a.end_turn(then);
 }
 
 #[test]
-fn a_request_on_a_group_of_its_own_is_answered_by_the_transport() {
-    let mut a = on_a_group_of_its_own((A, "A", 7800));
+fn mping_response_uses_transport() {
+    let mut a = mping_node((A, "A", 7800));
     let _ = sent(&mut a);
     a.receive(Time::ZERO, RawEvent::Discovery { bytes: mping_request() });
-    after_the_coordinator(&mut a);
+    pass_response_delay(&mut a);
     let ops: Vec<RawOp> = core::iter::from_fn(|| a.poll_raw()).collect();
     let to_b = |op: &RawOp| matches!(op, RawOp::Connect { to, .. } if *to == at(7801));
     assert!(ops.iter().any(to_b), "{ops:?}");
@@ -260,19 +260,19 @@ fn a_request_on_a_group_of_its_own_is_answered_by_the_transport() {
 }
 
 #[test]
-fn a_request_of_another_cluster_on_the_same_group_leaves_no_trace() {
+fn mping_request_of_other_cluster_is_ignored() {
     let config = TcpConfig::default();
     let mut a = node((A, "A", 7800), b"other", config, MpingConfig::default());
     let _ = sent(&mut a);
     a.receive(Time::ZERO, RawEvent::Discovery { bytes: mping_request() });
     a.receive(Time::ZERO, RawEvent::Discovery { bytes: Bytes::from_static(b"garbage") });
-    after_the_coordinator(&mut a);
+    pass_response_delay(&mut a);
     assert_eq!(a.poll_raw(), None);
     assert_eq!(a.stack().group().addresses.physical(B), None);
 }
 
 #[test]
-fn when_all_hosts_refuse_a_member_over_streams_does_not_wait() {
+fn search_over_tcp_ends_when_all_hosts_refuse() {
     let initial_hosts = [at(7810).into(), at(7811).into()].into();
     let hosts = TcpPingConfig { initial_hosts, port_range: 0, ..TcpPingConfig::default() };
     let events = Arc::default();
@@ -283,14 +283,14 @@ fn when_all_hosts_refuse_a_member_over_streams_does_not_wait() {
             |(_, ev): &(Dir, Event)| matches!(ev, Event::Discovery(DiscoveryEvent::Found { .. }));
         events.lock().unwrap().iter().any(is)
     };
-    // The hosts, and the same ports on the own host.
-    let calls: Vec<_> = core::iter::from_fn(|| b.poll_raw())
+    // The configured hosts, and the same ports on the local host.
+    let connects: Vec<_> = core::iter::from_fn(|| b.poll_raw())
         .filter_map(|op| match op {
             RawOp::Connect { conn, .. } => Some(conn),
             _ => None,
         })
         .collect();
-    for conn in calls {
+    for conn in connects {
         assert!(!ended());
         b.receive(Time::ZERO, RawEvent::ConnectFailed { conn, refused: true });
         b.end_turn(Time::ZERO);

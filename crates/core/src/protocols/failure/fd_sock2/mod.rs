@@ -1,18 +1,22 @@
-//! FD_SOCK2: each member keeps a connection to its right-hand neighbour; when it breaks, that
-//! neighbour is suspected.
+//! FD_SOCK2: each member keeps a connection to its right-hand neighbour in the view, and suspects
+//! that neighbour when the connection breaks.
 //!
-//! What counts as evidence: a connection that breaks without announcement, and a member whose
-//! monitor ports all refuse, or are answered by somebody else. What does not: a port that does not
-//! answer (a filter, a frozen process), an announced close (a leave whose view is on its way), a
-//! neighbour whose address is not known yet. In these cases the neighbour is looked for again later,
-//! and heartbeats decide meanwhile. It never waits for the network, never excludes anybody: only the
-//! member that would be coordinator without the suspects passes them up, to be verified.
+//! Two things count as evidence of failure: a connection that closes without notice, and monitor
+//! ports that all refuse the connection or belong to other members. The following do not count:
 //!
-//! A member that skips a suspect in the ring takes over the accusation and repeats it, so a suspicion
-//! outlives its first accuser (decision 056).
+//! - a port that does not respond (a firewall, a paused process);
+//! - a graceful close (a leave whose view is in flight);
+//! - a neighbour whose address is not known yet.
 //!
-//! For the verification it looks for the suspect again; if nobody listens, the suspicion need not
-//! wait for its timeout (DECISIONS 25).
+//! In these cases the connection is retried later, and heartbeats detect failures in the meantime.
+//! The protocol never blocks on the network and never excludes a member. Only the member that would
+//! be coordinator without the suspects passes them up for verification.
+//!
+//! A member that skips a suspect in the ring takes over the accusation and repeats it, so a
+//! suspicion outlives its first accuser (decision 056).
+//!
+//! During verification, the suspect's ports are probed again. If it listens on none of them,
+//! verification ends without waiting for its timeout.
 
 mod search;
 #[cfg(test)]
@@ -40,48 +44,51 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
-use search::{Found, Search, Step};
+use search::{Search, SearchPurpose, Step};
 
 attributes! {
-    /// Failure detection by connections in a ring (JGroups `FD_SOCK2`).
+    /// Failure detection through a ring of TCP connections (JGroups `FD_SOCK2`).
     pub struct FdSock2Config for "FD_SOCK2" {
-        /// The monitor port is the transport's port plus this. Default 100; the same at all members.
+        /// Offset of the monitor port from the transport's port. Default 100; must be the same on
+        /// all members.
         offset: u16 = 100,
-        /// How many further ports are tried, when listening and when connecting. Default 3; the
-        /// same at all members.
+        /// Number of additional ports tried when listening and when connecting. Default 3; must be
+        /// the same on all members.
         port_range: u16 = 3,
-        /// How often suspicions are repeated until the view changes, and how often a neighbour that
-        /// does not answer is looked for again. Default 5 s.
+        /// Interval at which suspicions are repeated until the view changes, and at which an
+        /// unresponsive neighbour is retried. Default 5 s.
         suspect_msg_interval: Duration = Duration::from_secs(5),
-        /// How long one port may take to answer. Default 1 s.
+        /// How long each port may take to respond. Default 1 s.
         connect_timeout: Duration = Duration::from_secs(1),
     }
 }
 
 const RETRY: TimerKey = TimerKey(0);
 const REPEAT: TimerKey = TimerKey(1);
-/// Timers of searches: this plus the connection's number.
+/// Base of the timer keys for searches. The connection id is added to it.
 const SEARCH: u64 = 16;
 
-/// How long after an announced close the neighbour is looked for again, if it is still a member.
+/// Delay before reconnecting to a neighbour that closed gracefully but is still a member.
 const GRACE: Duration = Duration::from_secs(2);
-/// How long an unknown address is waited for before it is asked for again.
+/// Interval between requests for a neighbour's unknown address.
 const ADDRESS_WAIT: Duration = Duration::from_millis(500);
-/// A member that was found alive is not suspected again within this time, doubled with every time
-/// that it was: a wrong suspicion must not repeat in a storm.
-const FORBEARANCE: Duration = Duration::from_secs(1);
-const MAX_FORBEARANCE: Duration = Duration::from_secs(30);
+/// How long a member that was found alive is not suspected again. Doubles with each false
+/// suspicion, to prevent a storm of them.
+const SUSPICION_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_SUSPICION_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The protocol. See the module documentation.
+/// The FD_SOCK2 protocol. See the module documentation.
 #[derive(Debug)]
 pub struct FdSock2 {
     config: FdSock2Config,
     watch: Watch,
-    /// Members that are looked for, to be watched or verified.
+    /// Searches in progress, for members to watch or verify.
     searches: Vec<Search>,
-    /// Suspected by anybody, as it was first said; all are members.
+    /// The first suspicion of each suspected member, from any accuser. Contains only members of the
+    /// view.
     suspects: BTreeMap<Uuid, Suspicion>,
-    /// Suspected by this member, or skipped by it in the ring; announced again until the view changes.
+    /// Members that this member has suspected or skipped in the ring. They are announced repeatedly
+    /// until the view changes.
     accused: BTreeSet<Uuid>,
     /// Members that were found alive after a suspicion.
     cleared: BTreeMap<Uuid, Cleared>,
@@ -91,23 +98,23 @@ pub struct FdSock2 {
     unreachable: u64,
 }
 
-/// What is known of the right-hand neighbour.
+/// The state of the connection to the right-hand neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Watch {
-    /// There is none.
-    Nobody,
-    /// It is looked for.
+    /// There is no neighbour.
+    None,
+    /// The neighbour's ports are being searched.
     Searching { neighbour: Uuid },
-    /// It is connected.
+    /// The neighbour is connected.
     Connected { neighbour: Uuid, conn: ConnId },
-    /// It cannot be watched now. It is looked for again when the timer fires.
+    /// The neighbour cannot be watched now. The search is repeated when the timer fires.
     Waiting { neighbour: Uuid },
 }
 
 impl Watch {
     fn neighbour(self) -> Option<Uuid> {
         match self {
-            Watch::Nobody => None,
+            Watch::None => None,
             Watch::Searching { neighbour }
             | Watch::Connected { neighbour, .. }
             | Watch::Waiting { neighbour } => Some(neighbour),
@@ -118,16 +125,16 @@ impl Watch {
 #[derive(Debug)]
 struct Cleared {
     times: u32,
-    believe_until: Time,
+    backoff_until: Time,
 }
 
 impl FdSock2 {
-    /// With these settings.
+    /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: FdSock2Config) -> Self {
         Self {
             config,
-            watch: Watch::Nobody,
+            watch: Watch::None,
             searches: Vec::new(),
             suspects: BTreeMap::new(),
             accused: BTreeSet::new(),
@@ -139,8 +146,9 @@ impl FdSock2 {
         }
     }
 
-    /// The suspects directly to the right, and the first member after them. An open connection is
-    /// better evidence than another member's suspicion, so a watched member is never skipped.
+    /// Returns the suspects directly to the right, and the first member after them. An open
+    /// connection is better evidence than another member's suspicion, so a watched member is never
+    /// skipped.
     fn ring(&self, group: &Group) -> (Vec<Uuid>, Option<Uuid>) {
         let Some(me) = group.rank(group.local).filter(|_| !self.leaving) else {
             return (Vec::new(), None);
@@ -155,7 +163,7 @@ impl FdSock2 {
 
     /// Watches the right-hand neighbour, and accuses the suspects in between: no other member does
     /// once their accuser is gone.
-    fn look_right(&mut self, cx: &mut Cx<'_>) {
+    fn update_neighbour(&mut self, cx: &mut Cx<'_>) {
         let (skipped, wanted) = self.ring(cx.group());
         if skipped.iter().any(|m| !self.accused.contains(m)) {
             self.accused.extend(skipped);
@@ -166,25 +174,27 @@ impl FdSock2 {
         }
         self.stop_watching(cx);
         if let Some(neighbour) = wanted {
-            self.look_for(neighbour, cx);
+            self.connect_to(neighbour, cx);
         }
     }
 
     fn stop_watching(&mut self, cx: &mut Cx<'_>) {
         match self.watch {
-            Watch::Nobody => {}
-            Watch::Searching { neighbour } => self.give_up_search(neighbour, Found::Watch, cx),
+            Watch::None => {}
+            Watch::Searching { neighbour } => {
+                self.give_up_search(neighbour, SearchPurpose::Watch, cx)
+            }
             Watch::Connected { conn, .. } => stream(StreamOp::Close { conn }, cx),
             Watch::Waiting { .. } => cx.disarm(RETRY),
         }
-        self.watch = Watch::Nobody;
+        self.watch = Watch::None;
     }
 
-    fn look_for(&mut self, neighbour: Uuid, cx: &mut Cx<'_>) {
-        if self.search(neighbour, Found::Watch, cx) {
+    fn connect_to(&mut self, neighbour: Uuid, cx: &mut Cx<'_>) {
+        if self.search(neighbour, SearchPurpose::Watch, cx) {
             self.watch = Watch::Searching { neighbour };
         } else {
-            // No suspicion: nothing is known. Whoever knows the address is asked.
+            // An unknown address is no evidence of failure. Request it through discovery.
             self.wait(neighbour, ADDRESS_WAIT, cx);
             let wanted = Some([neighbour].into());
             cx.raise(
@@ -199,10 +209,10 @@ impl FdSock2 {
         cx.arm(RETRY, cx.now + time);
     }
 
-    /// Starts to look for `member`; says whether its address is known.
-    fn search(&mut self, member: Uuid, found: Found, cx: &mut Cx<'_>) -> bool {
+    /// Starts a search for `member`. Returns `false` if its address is unknown.
+    fn search(&mut self, member: Uuid, purpose: SearchPurpose, cx: &mut Cx<'_>) -> bool {
         let Some(at) = cx.group().addresses.physical(member) else { return false };
-        let search = Search::new(member, at, found);
+        let search = Search::new(member, at, purpose);
         self.dial(search, cx);
         true
     }
@@ -223,61 +233,63 @@ impl FdSock2 {
         Some(self.searches.swap_remove(i))
     }
 
-    fn give_up_search(&mut self, member: Uuid, found: Found, cx: &mut Cx<'_>) {
-        let of = |s: &&Search| s.member == member && s.found == found;
+    fn give_up_search(&mut self, member: Uuid, purpose: SearchPurpose, cx: &mut Cx<'_>) {
+        let of = |s: &&Search| s.member == member && s.purpose == purpose;
         if let Some(conn) = self.searches.iter().find(of).map(|s| s.conn) {
             self.take_search(conn, cx);
             stream(StreamOp::Close { conn }, cx);
         }
     }
 
-    /// Something is known of the port that a search is at.
+    /// Advances a search with the outcome for its current port.
     fn on_step(&mut self, conn: ConnId, step: Step, cx: &mut Cx<'_>) {
         let Some(mut search) = self.take_search(conn, cx) else { return };
         match step {
             Step::Refused | Step::Closed => {}
-            Step::Silent | Step::Stranger | Step::Member => {
-                if step != Step::Member || search.found != Found::Watch {
+            Step::Silent | Step::OtherMember | Step::Member => {
+                if step != Step::Member || search.purpose != SearchPurpose::Watch {
                     stream(StreamOp::Close { conn }, cx);
                 }
             }
         }
         if step == Step::Member {
-            if search.found == Found::Watch {
+            if search.purpose == SearchPurpose::Watch {
                 self.watch = Watch::Connected { neighbour: search.member, conn };
             }
             return;
         }
-        if search.goes_on_after(step, self.config.port_range) {
+        if search.advance(step, self.config.port_range) {
             return self.dial(search, cx);
         }
-        match (search.found, search.absent) {
-            (Found::Watch | Found::Inert, true) => {
-                self.lost(search.member, Evidence::NobodyListens, cx);
+        match (search.purpose, search.absent) {
+            (SearchPurpose::Watch | SearchPurpose::Coordinator, true) => {
+                self.lost(search.member, Evidence::NotListening, cx);
             }
-            (Found::Watch, false) => {
+            (SearchPurpose::Watch, false) => {
                 self.unreachable += 1;
                 let member = search.member;
                 cx.trace(|| Trace::MonitorUnreachable { member });
                 self.wait(search.member, self.config.suspect_msg_interval, cx);
             }
-            (Found::Verify, true) => cx.raise(Dir::Up, FailureEvent::Refuses(search.member)),
-            (Found::Verify | Found::Inert, false) => {}
+            (SearchPurpose::Verify, true) => {
+                cx.raise(Dir::Up, FailureEvent::AllPortsRefused(search.member))
+            }
+            (SearchPurpose::Verify | SearchPurpose::Coordinator, false) => {}
         }
     }
 
-    /// There is evidence that this member is gone.
+    /// Handles evidence that `member` has failed.
     fn lost(&mut self, member: Uuid, why: Evidence, cx: &mut Cx<'_>) {
-        let forbearance = self.cleared.get(&member).map(|c| c.believe_until);
+        let backoff = self.cleared.get(&member).map(|c| c.backoff_until);
         let watched = self.watch.neighbour() == Some(member);
-        if let Some(until) = forbearance.filter(|until| cx.now < *until) {
+        if let Some(until) = backoff.filter(|until| cx.now < *until) {
             if watched {
                 self.wait(member, until.since(cx.now), cx);
             }
             return;
         }
         if watched {
-            self.watch = Watch::Nobody;
+            self.watch = Watch::None;
         }
         let by = cx.local();
         self.suspects.insert(member, Suspicion { member, by, why });
@@ -285,10 +297,10 @@ impl FdSock2 {
         self.accused.extend(self.ring(cx.group()).0);
         cx.trace(|| Trace::Accused { member, by, why });
         self.announce(cx);
-        self.look_right(cx);
+        self.update_neighbour(cx);
     }
 
-    /// Tells everybody whom this member suspects.
+    /// Multicasts the members that this member accuses.
     fn announce(&mut self, cx: &mut Cx<'_>) {
         if self.accused.is_empty() {
             return cx.disarm(REPEAT);
@@ -303,8 +315,8 @@ impl FdSock2 {
         self.suspect_events += u64::from(report_suspects(&self.suspects, cx));
     }
 
-    /// Another member suspects.
-    fn hear_suspects(&mut self, by: Uuid, members: &[Address], cx: &mut Cx<'_>) {
+    /// Handles a SUSPECT message from `by`.
+    fn receive_suspects(&mut self, by: Uuid, members: &[Address], cx: &mut Cx<'_>) {
         let local = cx.local();
         let list: Vec<Uuid> = members
             .iter()
@@ -313,26 +325,28 @@ impl FdSock2 {
             .collect();
         let repeated = list.iter().any(|m| self.suspects.contains_key(m));
         for member in list.iter().copied() {
-            let hearsay = Suspicion { member, by, why: Evidence::Hearsay };
-            self.suspects.entry(member).or_insert(hearsay);
+            let reported = Suspicion { member, by, why: Evidence::ReportedByPeer };
+            self.suspects.entry(member).or_insert(reported);
         }
         self.pass_up(cx);
-        self.look_right(cx);
+        self.update_neighbour(cx);
         if repeated {
-            self.look_for_inert(by, cx);
+            self.probe_acting_coordinator(by, cx);
         }
     }
 
-    /// A suspicion is repeated, so whoever should have acted on it has not, or its view did not come. It
-    /// may be dead itself, and be so without anybody who watches it: its left neighbour may be dead too,
-    /// or the accuser has a view without it that did not reach this member.
-    fn look_for_inert(&mut self, accuser: Uuid, cx: &mut Cx<'_>) {
+    /// Probes the acting coordinator after a suspicion was repeated, which means that it has not
+    /// acted or that its view did not arrive.
+    ///
+    /// The coordinator may have crashed with no member watching it: its left neighbour may be dead
+    /// too, or the accuser may have a view without it that did not reach this member.
+    fn probe_acting_coordinator(&mut self, accuser: Uuid, cx: &mut Cx<'_>) {
         let group = cx.group();
         let acting = group.members().iter().find(|m| !self.suspects.contains_key(m)).copied();
         let Some(acting) = acting.filter(|m| *m != group.local && *m != accuser) else { return };
         let known = self.searches.iter().any(|s| s.member == acting) || self.is_watched(acting);
         if !known && !self.leaving {
-            self.search(acting, Found::Inert, cx);
+            self.search(acting, SearchPurpose::Coordinator, cx);
         }
     }
 
@@ -340,30 +354,30 @@ impl FdSock2 {
         matches!(self.watch, Watch::Connected { neighbour, .. } if neighbour == m)
     }
 
-    /// These are alive after all. Says whether any of them was suspected.
+    /// Clears the suspicions of members that are alive. Returns those that were suspected.
     fn clear(&mut self, list: impl IntoIterator<Item = Uuid>, cx: &mut Cx<'_>) -> Vec<Uuid> {
         let mut cleared = Vec::new();
         for m in list {
-            self.give_up_search(m, Found::Verify, cx);
+            self.give_up_search(m, SearchPurpose::Verify, cx);
             if self.suspects.remove(&m).is_some() {
                 self.accused.remove(&m);
                 let entry =
-                    self.cleared.entry(m).or_insert(Cleared { times: 0, believe_until: cx.now });
-                let time = FORBEARANCE * 2u32.saturating_pow(entry.times.min(8));
+                    self.cleared.entry(m).or_insert(Cleared { times: 0, backoff_until: cx.now });
+                let time = SUSPICION_BACKOFF * 2u32.saturating_pow(entry.times.min(8));
                 entry.times += 1;
-                entry.believe_until = cx.now + time.min(MAX_FORBEARANCE);
+                entry.backoff_until = cx.now + time.min(MAX_SUSPICION_BACKOFF);
                 cleared.push(m);
             }
         }
         if self.accused.is_empty() {
             cx.disarm(REPEAT);
         }
-        self.look_right(cx);
+        self.update_neighbour(cx);
         cleared
     }
 
-    /// Members that left are forgotten; who stays suspected although a view came is announced no
-    /// more by us, unless it is still our finding.
+    /// Drops the state of departed members. A suspect that remains in the view is announced again
+    /// only if this member accuses it.
     fn on_view(&mut self, cx: &mut Cx<'_>) {
         let group = cx.group();
         self.suspects.retain(|m, _| group.is_member(*m));
@@ -372,13 +386,13 @@ impl FdSock2 {
         let gone: Vec<Uuid> =
             self.searches.iter().map(|s| s.member).filter(|m| !group.is_member(*m)).collect();
         for m in gone {
-            self.give_up_search(m, Found::Verify, cx);
-            self.give_up_search(m, Found::Inert, cx);
+            self.give_up_search(m, SearchPurpose::Verify, cx);
+            self.give_up_search(m, SearchPurpose::Coordinator, cx);
         }
         if self.accused.is_empty() {
             cx.disarm(REPEAT);
         }
-        self.look_right(cx);
+        self.update_neighbour(cx);
     }
 
     fn on_frame(&mut self, peer: SocketAddr, frame: Bytes, cx: &mut Cx<'_>) {
@@ -398,14 +412,19 @@ impl FdSock2 {
                 stream(StreamOp::Reply { peer, frame: encode_frame(header, cx) }, cx);
             }
             FdSock2Kind::ConnectResponse => {
-                let who = header.server.as_ref().and_then(Address::uuid);
-                let ours =
+                let listener = header.server.as_ref().and_then(Address::uuid);
+                let same_cluster =
                     header.cluster.as_ref().map(String::as_bytes) == Some(&cx.group().cluster[..]);
-                // The response identifies the listener, and so answers every search that dialled it.
+                // The response identifies the listener, and so resolves every search that dialled
+                // it.
                 let waiting = self.searches.iter().filter(|s| s.awaiting && s.dialled == peer);
                 for (conn, member) in waiting.map(|s| (s.conn, s.member)).collect::<Vec<_>>() {
-                    let found = who == Some(member) && ours;
-                    self.on_step(conn, if found { Step::Member } else { Step::Stranger }, cx);
+                    let is_wanted = listener == Some(member) && same_cluster;
+                    self.on_step(
+                        conn,
+                        if is_wanted { Step::Member } else { Step::OtherMember },
+                        cx,
+                    );
                 }
             }
             FdSock2Kind::Suspect | FdSock2Kind::Unsuspect => {
@@ -418,7 +437,7 @@ impl FdSock2 {
         match self.watch {
             Watch::Connected { neighbour, conn: watched } if watched == conn => {
                 if graceful {
-                    // A leave, most likely; the view that says so is on its way.
+                    // Most likely a leave, whose view is in flight.
                     self.wait(neighbour, GRACE, cx);
                 } else {
                     self.lost(neighbour, Evidence::ConnectionClosed, cx);
@@ -458,7 +477,7 @@ impl Protocol for FdSock2 {
         Spec {
             name: "FD_SOCK2",
             id: Some(ProtId::FD_SOCK2),
-            interests: Interests { events: true, patient_timers: true, ..Interests::default() },
+            interests: Interests { events: true, deferrable_timers: true, ..Interests::default() },
             provides: &[Facility::FailureDetection],
             needs_below: &[Facility::Transport],
             needs_above: &[Facility::Membership],
@@ -467,7 +486,7 @@ impl Protocol for FdSock2 {
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
         self.leaving = true;
-        self.look_right(cx);
+        self.update_neighbour(cx);
         for search in core::mem::take(&mut self.searches) {
             stream(StreamOp::Close { conn: search.conn }, cx);
         }
@@ -489,7 +508,7 @@ impl Protocol for FdSock2 {
         });
         for h in mine {
             if src == cx.local() {
-                // Our own multicast: acted upon when it was sent.
+                // A loopback message, already processed when it was sent.
                 continue;
             }
             if !cx.is_member(src) {
@@ -497,7 +516,7 @@ impl Protocol for FdSock2 {
                 continue;
             }
             match h.kind {
-                FdSock2Kind::Suspect => self.hear_suspects(src, &h.members, cx),
+                FdSock2Kind::Suspect => self.receive_suspects(src, &h.members, cx),
                 FdSock2Kind::Unsuspect => {
                     self.clear(h.members.iter().filter_map(Address::uuid), cx);
                 }
@@ -513,7 +532,7 @@ impl Protocol for FdSock2 {
             (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.leaving = false,
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.leaving = true;
-                self.look_right(cx);
+                self.update_neighbour(cx);
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(_))) => {
                 self.on_view(cx);
@@ -521,16 +540,18 @@ impl Protocol for FdSock2 {
             }
             (Dir::Down, Event::Membership(MembershipEvent::Leaves(_))) => self.pass_up(cx),
             (Dir::Down, Event::Failure(FailureEvent::Verify(list))) => {
-                // They are being verified above: is anybody there?
+                // These members are being verified above. Check whether they still listen.
                 for m in list {
-                    let known =
-                        self.searches.iter().any(|s| s.member == *m && s.found == Found::Verify);
+                    let known = self
+                        .searches
+                        .iter()
+                        .any(|s| s.member == *m && s.purpose == SearchPurpose::Verify);
                     if !known && !self.leaving && cx.is_member(*m) {
-                        self.search(*m, Found::Verify, cx);
+                        self.search(*m, SearchPurpose::Verify, cx);
                     }
                 }
             }
-            // Only where the coordinator is a JGroups member: it is told in the words that it knows.
+            // Raised only if the coordinator is a JGroups member, which understands SUSPECT.
             (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
                 multicast(FdSock2Kind::Suspect, list.iter().copied(), cx);
             }
@@ -549,9 +570,9 @@ impl Protocol for FdSock2 {
         match key {
             RETRY => {
                 if let Watch::Waiting { neighbour } = self.watch {
-                    self.watch = Watch::Nobody;
+                    self.watch = Watch::None;
                     if !self.leaving && cx.is_member(neighbour) {
-                        self.look_for(neighbour, cx);
+                        self.connect_to(neighbour, cx);
                     }
                 }
             }

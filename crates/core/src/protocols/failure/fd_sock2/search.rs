@@ -1,11 +1,11 @@
-//! Looking for a member on the ports where its FD_SOCK2 may listen.
+//! Searches for a member on the ports where its FD_SOCK2 may listen.
 
 use crate::Uuid;
 use crate::stack::net::ConnId;
 use core::net::SocketAddr;
 
-/// The port number `index` steps above the monitor port of a transport at `port`: `port + offset +
-/// index`. What would be beyond the last port goes on from 1024, as in JGroups.
+/// Returns the monitor port `port + offset + index` for a transport that listens on `port`. Values
+/// above 65535 wrap around to 1024, as in JGroups.
 #[must_use]
 pub fn monitor_port(port: u16, offset: u16, index: u16) -> u16 {
     const FIRST: u32 = 1024;
@@ -15,40 +15,40 @@ pub fn monitor_port(port: u16, offset: u16, index: u16) -> u16 {
     wrapped as u16
 }
 
-/// What to do when the member is found.
+/// The purpose of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    /// Watch it.
+pub(super) enum SearchPurpose {
+    /// Keep the connection to watch the member.
     Watch,
-    /// Nothing: it was only to be seen whether somebody is there.
+    /// Only check whether a suspect still listens.
     Verify,
-    /// Nothing either: it has not acted on a suspicion that is repeated. If it is not there, it is
-    /// suspected as well.
-    Inert,
+    /// Check an acting coordinator that has not acted on a repeated suspicion. If it is absent, it
+    /// is suspected too.
+    Coordinator,
 }
 
-/// What became of one port.
+/// The outcome of trying one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The member answered.
+    /// The wanted member responded.
     Member,
-    /// Another member answered: the one that is looked for is not there.
-    Stranger,
-    /// Nobody listens.
+    /// A different member responded, so the wanted one is not on this port.
+    OtherMember,
+    /// The connection was refused.
     Refused,
-    /// The connection was closed before an answer: nothing is known, the port is tried again.
+    /// The connection closed before a response. Inconclusive, so the port is retried.
     Closed,
-    /// No answer in time, or no route: nothing is known.
+    /// The attempt timed out or found no route. Inconclusive.
     Silent,
 }
 
-/// A search, at one of the ports.
+/// A search in progress.
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) member: Uuid,
-    pub(super) found: Found,
+    pub(super) purpose: SearchPurpose,
     pub(super) conn: ConnId,
-    /// Every port so far says that the member is not there.
+    /// Whether every port so far has shown that the member is absent.
     pub(super) absent: bool,
     /// The address of the current attempt.
     pub(super) dialled: SocketAddr,
@@ -59,16 +59,16 @@ pub(super) struct Search {
     closed: u8,
 }
 
-/// How often a port that closes is tried again.
+/// Number of retries, per search, after a connection closes without a response.
 const TRIES: u8 = 3;
 
 impl Search {
-    /// Begins at the first port. `transport`: where the member's transport receives.
-    pub(super) fn new(member: Uuid, transport: SocketAddr, found: Found) -> Self {
+    /// Starts at the first port. `transport` is the address of the member's transport.
+    pub(super) fn new(member: Uuid, transport: SocketAddr, purpose: SearchPurpose) -> Self {
         let (conn, absent) = (ConnId(0), true);
         Self {
             member,
-            found,
+            purpose,
             conn,
             absent,
             dialled: transport,
@@ -79,7 +79,7 @@ impl Search {
         }
     }
 
-    /// Goes on under the name `conn`; says where to.
+    /// Starts an attempt on connection `conn` and returns the address to connect to.
     pub(super) fn dial(&mut self, conn: ConnId, offset: u16) -> SocketAddr {
         self.conn = conn;
         let port = monitor_port(self.transport.port(), offset, self.index);
@@ -87,15 +87,15 @@ impl Search {
         self.dialled
     }
 
-    /// Takes note of what became of a port; says whether there is another to try.
-    pub(super) fn goes_on_after(&mut self, step: Step, port_range: u16) -> bool {
+    /// Records the outcome for the current port. Returns whether another attempt remains.
+    pub(super) fn advance(&mut self, step: Step, port_range: u16) -> bool {
         match step {
             Step::Closed if self.closed < TRIES => {
                 self.closed += 1;
                 return true;
             }
             Step::Closed | Step::Silent => self.absent = false,
-            Step::Member | Step::Stranger | Step::Refused => {}
+            Step::Member | Step::OtherMember | Step::Refused => {}
         }
         self.index += 1;
         self.index <= port_range

@@ -1,4 +1,4 @@
-//! FD_SOCK2 over real edges and a network with delays; and alone, for what it says.
+//! Tests of FD_SOCK2, both on full nodes over a network with delays and in isolation.
 
 use super::*;
 use crate::node::Port;
@@ -24,7 +24,7 @@ fn verified() -> Vec<Box<dyn Protocol>> {
     [layer(), Box::new(VerifySuspect2::new(config)) as _].into()
 }
 
-/// Members in one view, watching each other.
+/// Returns `n` members in one view that watch each other.
 fn ring(n: usize, seed: u64, layers: fn() -> Vec<Box<dyn Protocol>>) -> Net {
     let mut net = Net::new(n, seed, layers);
     net.install(1, &(0..n).collect::<Vec<_>>());
@@ -33,8 +33,8 @@ fn ring(n: usize, seed: u64, layers: fn() -> Vec<Box<dyn Protocol>>) -> Net {
 }
 
 fn accused(net: &Net) -> Vec<(usize, Uuid)> {
-    let of = |(who, _, t): &(usize, Time, Trace)| match t {
-        Trace::Accused { member, .. } => Some((*who, *member)),
+    let of = |(accuser, _, t): &(usize, Time, Trace)| match t {
+        Trace::Accused { member, .. } => Some((*accuser, *member)),
         _ => None,
     };
     net.traces.iter().filter_map(of).collect()
@@ -46,7 +46,7 @@ fn diagnoses(net: &Net) -> usize {
 }
 
 #[test]
-fn each_member_watches_its_right_neighbour_and_nobody_is_suspected() {
+fn each_member_watches_its_right_neighbour() {
     let net = ring(4, 1, alone);
     assert!((0..4).all(|i| net.gauge(i, "connected") == 1));
     let pairs = [(0, 1), (1, 2), (2, 3), (3, 0)];
@@ -55,7 +55,7 @@ fn each_member_watches_its_right_neighbour_and_nobody_is_suspected() {
 }
 
 #[test]
-fn two_members_that_connect_at_the_same_time_share_one_connection() {
+fn simultaneous_monitors_share_one_connection() {
     for seed in 0..300 {
         let mut net = Net::new(2, seed, alone);
         net.install_at(0, 1, &[0, 1]);
@@ -70,7 +70,7 @@ fn two_members_that_connect_at_the_same_time_share_one_connection() {
 }
 
 #[test]
-fn a_killed_member_is_suspected_by_its_left_neighbour_and_reported_by_the_coordinator() {
+fn left_neighbour_accuses_and_coordinator_reports() {
     let mut net = ring(4, 2, alone);
     let dead = net.member(2);
     net.kill(2, false);
@@ -83,7 +83,7 @@ fn a_killed_member_is_suspected_by_its_left_neighbour_and_reported_by_the_coordi
 }
 
 #[test]
-fn a_killed_coordinator_is_reported_by_the_next() {
+fn successor_reports_killed_coordinator() {
     let mut net = ring(3, 2, alone);
     let dead = net.member(0);
     net.kill(0, false);
@@ -92,7 +92,7 @@ fn a_killed_coordinator_is_reported_by_the_next() {
 }
 
 #[test]
-fn a_death_is_verified_by_refused_ports_although_other_members_listen_on_some_of_them() {
+fn crash_is_verified_despite_overlapping_ports() {
     for seed in 0..50 {
         let mut net = ring(4, seed, verified);
         let dead = net.member(1);
@@ -103,7 +103,7 @@ fn a_death_is_verified_by_refused_ports_although_other_members_listen_on_some_of
 }
 
 #[test]
-fn the_death_of_the_coordinator_is_verified_although_the_next_listens_on_one_of_its_ports() {
+fn coordinator_crash_is_verified_despite_overlapping_ports() {
     for seed in 0..50 {
         let mut net = ring(3, seed, verified);
         let dead = net.member(0);
@@ -124,7 +124,7 @@ fn members_that_die_together_are_reported_together() {
 }
 
 #[test]
-fn a_successor_on_the_same_address_does_not_answer_for_the_dead() {
+fn new_incarnation_does_not_clear_suspicion() {
     let mut net = ring(3, 4, verified);
     let dead = net.member(1);
     net.kill(1, false);
@@ -134,7 +134,7 @@ fn a_successor_on_the_same_address_does_not_answer_for_the_dead() {
 }
 
 #[test]
-fn a_port_that_does_not_answer_is_no_suspicion() {
+fn filtered_port_causes_no_suspicion() {
     let mut net = Net::new(3, 5, alone);
     net.filtered = (0..8).map(monitor).collect();
     net.install(1, &[0, 1, 2]);
@@ -148,7 +148,7 @@ fn a_port_that_does_not_answer_is_no_suspicion() {
 }
 
 #[test]
-fn a_frozen_member_that_accepts_and_does_not_answer_is_no_suspicion_until_it_dies() {
+fn paused_member_is_not_suspected_until_it_dies() {
     let mut net = Net::new(2, 5, verified);
     net.frozen[1] = true;
     net.install(1, &[0, 1]);
@@ -160,7 +160,7 @@ fn a_frozen_member_that_accepts_and_does_not_answer_is_no_suspicion_until_it_die
 }
 
 #[test]
-fn a_leave_is_no_suspicion() {
+fn leave_causes_no_suspicion() {
     for seed in 0..50 {
         let mut net = ring(3, seed, alone);
         net.leave(1);
@@ -174,7 +174,7 @@ fn a_leave_is_no_suspicion() {
 }
 
 #[test]
-fn a_leaver_that_stays_in_the_view_is_suspected_after_a_while() {
+fn leaver_still_in_view_is_suspected_after_grace() {
     let mut net = ring(3, 6, alone);
     net.leave(1);
     net.run(ms(1_900));
@@ -240,7 +240,7 @@ fn suspect(kind: FdSock2Kind, members: &[u64]) -> WireMessage {
 }
 
 fn above(s: &Solo) -> Vec<Uuid> {
-    let seen = s.above.lock().expect("nobody panics");
+    let seen = s.above.lock().expect("lock is not poisoned");
     let lists = seen.iter().filter_map(|(_, e)| match e {
         Event::Failure(FailureEvent::Suspect(l)) => {
             Some(l.iter().map(|s| s.member).collect::<Vec<_>>())
@@ -250,10 +250,10 @@ fn above(s: &Solo) -> Vec<Uuid> {
     lists.flatten().collect()
 }
 
-/// The member connects to `m`, which answers.
+/// Completes the member's connection to `m`, including the response from `m`.
 fn connect(s: &mut Solo, m: u64) -> ConnId {
     let Some(NetOp::Stream(_, StreamOp::Connect { conn, to })) = s.stack.poll_net() else {
-        panic!("it connects")
+        panic!("expected a connection attempt")
     };
     assert_eq!(u64::from(to.port()), 7100 + m);
     s.stack.receive(s.now, NetEvent::Stream(ProtId::FD_SOCK2, StreamEvent::Connected { conn }));
@@ -277,7 +277,7 @@ fn connect(s: &mut Solo, m: u64) -> ConnId {
     conn
 }
 
-/// Answers every attempt to connect with a refusal.
+/// Refuses every connection attempt. Returns the messages sent in the meantime.
 fn refuse_all(s: &mut Solo) -> Vec<WireMessage> {
     let mut sent = Vec::new();
     loop {
@@ -309,12 +309,12 @@ fn refuse_all(s: &mut Solo) -> Vec<WireMessage> {
 }
 
 #[test]
-fn ports_are_tried_in_turn_and_refusal_on_all_is_a_suspicion() {
+fn refusal_on_all_ports_causes_suspicion() {
     let mut s = member(&[1, 2, 3]);
     let mut ports = Vec::new();
     for _ in 0..4 {
         let Some(NetOp::Stream(_, StreamOp::Connect { conn, to })) = s.stack.poll_net() else {
-            panic!("it connects")
+            panic!("expected a connection attempt")
         };
         assert!(above(&s).is_empty());
         ports.push(to.port());
@@ -328,7 +328,7 @@ fn ports_are_tried_in_turn_and_refusal_on_all_is_a_suspicion() {
 }
 
 #[test]
-fn a_wrong_suspicion_does_not_repeat_in_a_storm() {
+fn false_suspicions_back_off() {
     let mut s = member(&[1, 2]);
     let mut suspicions = 0;
     for _ in 0..1_000 {
@@ -347,7 +347,7 @@ fn a_wrong_suspicion_does_not_repeat_in_a_storm() {
 }
 
 #[test]
-fn who_was_cleared_is_announced_and_watched_again() {
+fn cleared_member_is_announced_and_watched_again() {
     let mut s = member(&[1, 2, 3]);
     refuse_all(&mut s);
     s.event_down(Event::Failure(FailureEvent::Unsuspect([id(2)].into())));
@@ -374,13 +374,13 @@ fn who_was_cleared_is_announced_and_watched_again() {
 }
 
 #[test]
-fn an_unknown_address_is_asked_for_and_is_no_suspicion() {
+fn unknown_address_is_requested_without_suspicion() {
     let mut s = Solo::new(1, alone());
     s.install(view(1, &[1, 2]));
     s.run(ms(2_600));
     assert!(above(&s).is_empty());
     let asked = |s: &Solo| {
-        let seen = s.below.lock().expect("nobody panics");
+        let seen = s.below.lock().expect("lock is not poisoned");
         seen.iter()
             .filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::FindMembers { .. })))
             .count()
@@ -393,7 +393,7 @@ fn an_unknown_address_is_asked_for_and_is_no_suspicion() {
 }
 
 #[test]
-fn suspicions_of_oneself_of_strangers_and_by_strangers_are_ignored() {
+fn suspicions_involving_self_or_non_members_are_ignored() {
     let mut s = member(&[1, 2, 3]);
     s.arrive(2, suspect(FdSock2Kind::Suspect, &[1, 77]));
     s.arrive(9, suspect(FdSock2Kind::Suspect, &[3]));
@@ -402,7 +402,7 @@ fn suspicions_of_oneself_of_strangers_and_by_strangers_are_ignored() {
 }
 
 #[test]
-fn only_who_would_be_coordinator_passes_a_suspicion_up() {
+fn only_prospective_coordinator_passes_suspicion_up() {
     let mut s = member(&[2, 1, 3]);
     s.arrive(3, suspect(FdSock2Kind::Suspect, &[3]));
     assert!(above(&s).is_empty());
@@ -411,7 +411,7 @@ fn only_who_would_be_coordinator_passes_a_suspicion_up() {
 }
 
 #[test]
-fn a_suspicion_is_passed_up_when_a_view_makes_this_member_coordinator() {
+fn new_coordinator_passes_known_suspicion_up() {
     let mut s = member(&[2, 1, 3, 4]);
     connect(&mut s, 3);
     s.arrive(3, suspect(FdSock2Kind::Suspect, &[4]));
@@ -421,7 +421,7 @@ fn a_suspicion_is_passed_up_when_a_view_makes_this_member_coordinator() {
 }
 
 #[test]
-fn a_suspicion_is_repeated_by_the_member_that_replaces_its_accuser_in_the_ring() {
+fn suspicion_outlives_its_accuser() {
     let mut s = member(&[4, 1, 2, 3]);
     connect(&mut s, 2);
     s.arrive(2, suspect(FdSock2Kind::Suspect, &[3]));
@@ -434,9 +434,10 @@ fn a_suspicion_is_repeated_by_the_member_that_replaces_its_accuser_in_the_ring()
     }
 }
 
-/// 1 hears from 4 that 2 is dead. 3 should act, and is dead as well; its left neighbour was 2.
+/// Member 4 reports to 1 that 2 is dead. Member 3 should act but is dead too, and its left
+/// neighbour was 2.
 #[test]
-fn who_does_not_act_on_a_repeated_suspicion_is_looked_for() {
+fn repeated_suspicion_probes_acting_coordinator() {
     let mut s = member(&[2, 3, 1, 4]);
     connect(&mut s, 4);
     s.arrive(4, suspect(FdSock2Kind::Suspect, &[2]));
@@ -452,7 +453,7 @@ fn who_does_not_act_on_a_repeated_suspicion_is_looked_for() {
 }
 
 #[test]
-fn who_is_there_although_it_does_not_act_is_not_suspected() {
+fn live_inactive_coordinator_is_not_suspected() {
     let mut s = member(&[2, 3, 1, 4]);
     connect(&mut s, 4);
     for _ in 0..3 {
@@ -466,7 +467,7 @@ fn who_is_there_although_it_does_not_act_is_not_suspected() {
 }
 
 #[test]
-fn who_is_to_be_excluded_is_announced_as_a_suspect_and_not_passed_up() {
+fn exclusion_is_announced_but_not_passed_up() {
     let mut s = member(&[1, 2, 3]);
     s.sent();
     s.event_down(Event::Membership(MembershipEvent::Exclude([id(3)].into())));
@@ -474,17 +475,17 @@ fn who_is_to_be_excluded_is_announced_as_a_suspect_and_not_passed_up() {
         s.sent().iter().filter_map(|m| m.headers.get(ProtId::FD_SOCK2).cloned()).collect();
     let expected = suspect(FdSock2Kind::Suspect, &[3]);
     assert_eq!(headers.first(), expected.headers.get(ProtId::FD_SOCK2));
-    assert!(above(&s).is_empty(), "whether it is alive is for others to find out");
+    assert!(above(&s).is_empty(), "verification is left to the coordinator");
 }
 
 #[test]
-fn nothing_is_remembered_of_members_that_left() {
+fn suspicions_of_departed_members_are_dropped() {
     let mut s = member(&[2, 1, 3]);
     s.arrive(3, suspect(FdSock2Kind::Suspect, &[2]));
     s.install(view(2, &[1, 3]));
     s.install(view(3, &[2, 1, 3]));
     let group: &Group = s.stack.group();
     assert!(group.is_member(id(2)));
-    let Some(list) = s.ask(|reply| Query::Suspects(reply)) else { panic!("it answers") };
+    let Some(list) = s.ask(|reply| Query::Suspects(reply)) else { panic!("expected a reply") };
     assert!(list.is_empty());
 }

@@ -1,6 +1,7 @@
-//! Asking a suspect through others. Between tagged members only (docs/reference/wire-extensions.md).
+//! Probes a suspect through other members. Only members with the verification capability take part
+//! (docs/reference/wire-extensions.md).
 
-use super::{VerifySuspect2, ask};
+use super::{VerifySuspect2, probe};
 use crate::types::capabilities;
 use crate::wire::header::{VerifyHeader, VerifyKind};
 use crate::wire::{
@@ -11,21 +12,21 @@ use crate::{Cx, DropReason, Message, Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// So many members are asked to ask a suspect. One of them may be behind the same broken switch, or
-/// busy.
+/// Number of members asked to probe a suspect. A single one may be busy, or behind the same faulty
+/// switch.
 const HELPERS: usize = 3;
 
-/// What is told under a header of verification beside what JGroups says there.
+/// The payload that rgroups adds to a verification message. JGroups sends only the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Payload {
-    /// Ask this member, and tell me if it answers.
+    /// Asks the receiver to probe this member and report if it responds.
     Ask(Uuid),
-    /// This member has answered me.
+    /// Reports that this member has responded to the sender.
     Alive(Uuid),
 }
 
 impl Payload {
-    /// What `m` says beside its header; `None` if that is nothing or makes no sense.
+    /// Decodes the payload of `m`. Returns `None` if it is absent or invalid.
     pub(super) fn read(m: &Message) -> Option<Self> {
         Self::from_bytes(m.body.as_bytes()?.clone()).ok()
     }
@@ -54,25 +55,26 @@ impl Decode for Payload {
     }
 }
 
-/// For whom this member asks whom: the suspect, who wants to know, and since when. Both are members of
-/// the view.
+/// The probes that this member runs for others: for each suspect, the requesters and the time of
+/// their request. Suspects and requesters are members of the view.
 #[derive(Debug, Default)]
 pub(super) struct Helper {
     asked: BTreeMap<Uuid, BTreeMap<Uuid, Time>>,
 }
 
 impl Helper {
-    pub(super) fn retain(&mut self, stays: impl Fn(Uuid) -> bool) {
-        self.asked.retain(|suspect, askers| {
-            askers.retain(|asker, _| stays(*asker));
-            stays(*suspect) && !askers.is_empty()
+    pub(super) fn retain(&mut self, is_member: impl Fn(Uuid) -> bool) {
+        self.asked.retain(|suspect, requesters| {
+            requesters.retain(|requester, _| is_member(*requester));
+            is_member(*suspect) && !requesters.is_empty()
         });
     }
 }
 
 impl VerifySuspect2 {
-    /// Asks the next members after the suspect that understand it, and are no suspects.
-    pub(super) fn ask_others(&self, suspect: Uuid, cx: &mut Cx<'_>) {
+    /// Requests an indirect probe from the next members after the suspect that have the capability
+    /// and are not suspected themselves.
+    pub(super) fn probe_indirectly(&self, suspect: Uuid, cx: &mut Cx<'_>) {
         let members = cx.group().members();
         let Some(rank) = cx.group().rank(suspect) else { return };
         let local = cx.local();
@@ -83,11 +85,11 @@ impl VerifySuspect2 {
         let helpers: Vec<Uuid> =
             after.iter().chain(before).filter(helps).take(HELPERS).copied().collect();
         for helper in helpers {
-            self.tell(helper, VerifyKind::AreYouDead, Payload::Ask(suspect), cx);
+            self.send_payload(helper, VerifyKind::AreYouDead, Payload::Ask(suspect), cx);
         }
     }
 
-    fn tell(&self, to: Uuid, kind: VerifyKind, payload: Payload, cx: &mut Cx<'_>) {
+    fn send_payload(&self, to: Uuid, kind: VerifyKind, payload: Payload, cx: &mut Cx<'_>) {
         let header = VerifyHeader { kind, from: Some(cx.local().into()) };
         cx.send_down(
             WireMessage::unicast(to, Body::bytes(payload.to_bytes()))
@@ -106,18 +108,18 @@ impl VerifySuspect2 {
                     return cx.drop_from_peer(DropReason::Stale, Some(src));
                 }
                 self.helper.asked.entry(suspect).or_default().insert(src, cx.now);
-                ask(self.config.id, suspect, cx);
+                probe(self.config.id, suspect, cx);
             }
-            Payload::Alive(suspect) => self.spare(suspect, src, cx),
+            Payload::Alive(suspect) => self.extend_timeout(suspect, src, cx),
         }
     }
 
-    /// `suspect` has answered: whoever asked through us lately hears of it.
-    pub(super) fn tell_who_asked(&mut self, suspect: Uuid, cx: &mut Cx<'_>) {
-        let Some(askers) = self.helper.asked.remove(&suspect) else { return };
-        for (asker, since) in askers {
+    /// Notifies the members that recently requested a probe that `suspect` has responded.
+    pub(super) fn notify_requesters(&mut self, suspect: Uuid, cx: &mut Cx<'_>) {
+        let Some(requesters) = self.helper.asked.remove(&suspect) else { return };
+        for (requester, since) in requesters {
             if cx.now.since(since) <= self.config.timeout {
-                self.tell(asker, VerifyKind::IAmNotDead, Payload::Alive(suspect), cx);
+                self.send_payload(requester, VerifyKind::IAmNotDead, Payload::Alive(suspect), cx);
             }
         }
     }

@@ -1,16 +1,16 @@
-//! VERIFY_SUSPECT2: asks a suspect before it is excluded. VERIFY_SUSPECT is the same exchange under
-//! another id.
+//! VERIFY_SUSPECT2: probes a suspect before it is excluded. VERIFY_SUSPECT is the same exchange
+//! under another protocol id.
 //!
-//! A suspicion from below is held; the suspect is asked, more than once, because question and answer
-//! may be lost. An answer ends it. Without one the suspicion goes up when the suspect's own time is
-//! over, together with all others that are due. It ends early when the suspect's own address refuses
-//! connections on every port (DECISIONS 25). Only identities count: a new process on the old address
-//! cannot answer for its predecessor.
+//! A suspicion from below is held while the suspect is probed, repeatedly, because probes and
+//! responses may be lost. A response clears the suspicion. Otherwise it is passed up when its own
+//! timeout expires, together with all others that are due. The wait ends early if the suspect's
+//! address refuses connections on every port. Responses are matched by UUID, so a new process at
+//! the same address cannot respond for its predecessor.
 //!
-//! A suspect that does not answer at once is asked through others as well: it may be the path that is
-//! dead. One that answers them gets more time to be heard here, but not for ever, because a member
-//! with which the coordinator cannot talk holds everybody up (decision 032). Time is measured on the
-//! clock that stands still while this process does.
+//! A suspect that does not respond immediately is also probed through other members, because only
+//! the network path may have failed. If it responds to them, its timeout is extended, but only a
+//! limited number of times: a member that the coordinator cannot reach blocks the whole group
+//! (decision 032). Timeouts are measured in running time, which excludes pauses of this process.
 
 mod indirect_probe;
 #[cfg(test)]
@@ -29,28 +29,29 @@ use core::time::Duration;
 use indirect_probe::{Helper, Payload};
 
 attributes! {
-    /// Asks suspects whether they live before they are excluded (JGroups `VERIFY_SUSPECT2`).
+    /// Verifies that a suspected member is unresponsive before it is excluded (JGroups
+    /// `VERIFY_SUSPECT2`).
     pub struct VerifySuspect2Config for "VERIFY_SUSPECT2" {
-        /// How long a suspect may take to answer. Default 1 s; the presets use 1.5 s.
+        /// How long a suspect may take to respond. Default 1 s; the presets use 1.5 s.
         timeout: Duration = Duration::from_secs(1),
-        /// How often a suspect is asked within `timeout`, because messages may be lost. Default 3
-        /// (JGroups asks once).
+        /// Number of probes sent within `timeout`, to tolerate message loss. Default 3 (JGroups
+        /// sends one).
         num_msgs: u32 = 3,
     }
 }
 
 attributes! {
-    /// As VERIFY_SUSPECT2, for groups that have its predecessor (JGroups `VERIFY_SUSPECT`).
+    /// Like VERIFY_SUSPECT2, for groups that use the older protocol (JGroups `VERIFY_SUSPECT`).
     pub struct VerifySuspectConfig for "VERIFY_SUSPECT" {
-        /// How long a suspect may take to answer. Default 2 s.
+        /// How long a suspect may take to respond. Default 2 s.
         timeout: Duration = Duration::from_secs(2),
-        /// How often a suspect is asked within `timeout`, because messages may be lost. Default 3
-        /// (JGroups asks once).
+        /// Number of probes sent within `timeout`, to tolerate message loss. Default 3 (JGroups
+        /// sends one).
         num_msgs: u32 = 3,
     }
 }
 
-/// The settings of either, and what its messages go by.
+/// The configuration, name and protocol id of VERIFY_SUSPECT2 or VERIFY_SUSPECT.
 #[derive(Clone, Debug)]
 pub struct Verification {
     name: &'static str,
@@ -75,25 +76,26 @@ impl From<VerifySuspectConfig> for Verification {
 
 const CHECK: TimerKey = TimerKey(0);
 
-/// How long evidence that nobody listens any more is held back, so that members that died together
-/// leave in one view.
-const GATHER: Duration = Duration::from_millis(20);
+/// How long a suspicion is still held after all ports have refused, so that members that crashed
+/// together are excluded in one view.
+const GATHER_DELAY: Duration = Duration::from_millis(20);
 
-/// How often a suspect that answers others gets its time anew. Then it goes although it lives: for so
-/// long nothing of it has come to us, and whatever it multicasts is missing here.
-const SPARED: u32 = 5;
+/// Number of extra timeouts granted to a suspect that responds to other members. After that it is
+/// excluded although it is alive, because none of its messages, multicasts included, reach this
+/// member.
+const MAX_EXTENSIONS: u32 = 5;
 
-/// Times are on the clock that stands still while this process does.
+/// A suspicion under verification. All times are in running time.
 #[derive(Debug)]
 struct Suspect {
     by: Uuid,
     why: Evidence,
     since: Time,
     deadline: Time,
-    ask_again: Time,
+    next_probe: Time,
 }
 
-/// The protocol. See the module documentation.
+/// The VERIFY_SUSPECT2 or VERIFY_SUSPECT protocol. See the module documentation.
 #[derive(Debug)]
 pub struct VerifySuspect2 {
     config: Verification,
@@ -105,7 +107,7 @@ pub struct VerifySuspect2 {
 }
 
 impl VerifySuspect2 {
-    /// With these settings.
+    /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: impl Into<Verification>) -> Self {
         Self {
@@ -118,27 +120,27 @@ impl VerifySuspect2 {
         }
     }
 
-    fn question_interval(&self) -> Duration {
+    fn probe_interval(&self) -> Duration {
         self.config.timeout / self.config.num_msgs.max(1)
     }
 
     fn suspect(&mut self, list: &[Suspicion], cx: &mut Cx<'_>) {
         let mut asked = Vec::new();
-        let since = cx.awake();
+        let since = cx.running_time();
         for Suspicion { member, by, why } in list.iter().copied() {
             let known = self.suspects.contains_key(&member);
             if known || member == cx.local() || !cx.is_member(member) {
                 continue;
             }
             let deadline = since + self.config.timeout;
-            let ask_again = since + self.question_interval();
+            let next_probe = since + self.probe_interval();
             #[cfg(feature = "mutants")]
             let deadline = match cx.mutant(crate::stack::mutants::Mutant::SuspicionUnverified) {
                 true => since,
                 false => deadline,
             };
-            self.suspects.insert(member, Suspect { by, why, since, deadline, ask_again });
-            ask(self.config.id, member, cx);
+            self.suspects.insert(member, Suspect { by, why, since, deadline, next_probe });
+            probe(self.config.id, member, cx);
             asked.push(member);
         }
         if !asked.is_empty() {
@@ -147,7 +149,8 @@ impl VerifySuspect2 {
         }
     }
 
-    /// The member is alive: told to the detectors below, and to GMS in case it already knows.
+    /// Clears the suspicion of `m`. Notifies the detectors below, and GMS in case it already
+    /// suspects `m`.
     fn clear(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         #[cfg(feature = "mutants")]
         if cx.mutant(crate::stack::mutants::Mutant::SuspicionKept) {
@@ -164,30 +167,31 @@ impl VerifySuspect2 {
     }
 
     fn check(&mut self, cx: &mut Cx<'_>) {
-        // A member whose leave is confirmed stops answering while the view without it is still pending.
+        // A member whose leave is confirmed stops responding while the view without it is still
+        // pending.
         self.suspects
             .retain(|m, _| !cx.ask_above(|reply| Query::Removed(*m, reply)).unwrap_or(false));
-        let now = cx.awake();
-        let over = |(m, s): (&Uuid, &Suspect)| {
+        let now = cx.running_time();
+        let expired = |(m, s): (&Uuid, &Suspect)| {
             (s.deadline <= now).then_some(Suspicion { member: *m, by: s.by, why: s.why })
         };
-        let due: Vec<Suspicion> = self.suspects.iter().filter_map(over).collect();
+        let due: Vec<Suspicion> = self.suspects.iter().filter_map(expired).collect();
         for Suspicion { member, by, why } in due.iter().copied() {
             self.suspects.remove(&member);
             self.verified += 1;
             cx.trace(|| Trace::Suspected { member, by, why });
         }
-        let again = self.question_interval();
+        let interval = self.probe_interval();
         let mut silent = Vec::new();
         for (m, s) in &mut self.suspects {
-            if s.ask_again <= now {
-                s.ask_again = now + again;
-                ask(self.config.id, *m, cx);
+            if s.next_probe <= now {
+                s.next_probe = now + interval;
+                probe(self.config.id, *m, cx);
                 silent.push(*m);
             }
         }
         for m in silent {
-            self.ask_others(m, cx);
+            self.probe_indirectly(m, cx);
         }
         if !due.is_empty() {
             cx.raise(Dir::Up, FailureEvent::Suspect(due));
@@ -196,19 +200,19 @@ impl VerifySuspect2 {
     }
 
     fn schedule(&self, cx: &mut Cx<'_>) {
-        match self.suspects.values().map(|s| s.deadline.min(s.ask_again)).min() {
-            Some(at) => cx.arm(CHECK, cx.now + at.since(cx.awake())),
+        match self.suspects.values().map(|s| s.deadline.min(s.next_probe)).min() {
+            Some(at) => cx.arm(CHECK, cx.now + at.since(cx.running_time())),
             None => cx.disarm(CHECK),
         }
     }
 
-    /// The suspect has answered `by`, though not us.
-    fn spare(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
-        let (now, timeout) = (cx.awake(), self.config.timeout);
+    /// Extends the timeout of a suspect that has responded to `by` but not to this member.
+    fn extend_timeout(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
+        let (now, timeout) = (cx.running_time(), self.config.timeout);
         let Some(s) = self.suspects.get_mut(&member) else { return };
         self.vouched += 1;
         cx.trace(|| Trace::Vouched { member, by });
-        s.deadline = s.deadline.max((now + timeout).min(s.since + timeout * (1 + SPARED)));
+        s.deadline = s.deadline.max((now + timeout).min(s.since + timeout * (1 + MAX_EXTENSIONS)));
         self.schedule(cx);
     }
 
@@ -228,14 +232,14 @@ impl VerifySuspect2 {
             }
             (VerifyKind::IAmNotDead, None) if from == src => {
                 self.clear(src, cx);
-                self.tell_who_asked(src, cx);
+                self.notify_requesters(src, cx);
             }
             (VerifyKind::IAmNotDead, None) => cx.drop_from_peer(DropReason::Stale, Some(src)),
         }
     }
 }
 
-fn ask(id: ProtId, m: Uuid, cx: &mut Cx<'_>) {
+fn probe(id: ProtId, m: Uuid, cx: &mut Cx<'_>) {
     let header = VerifyHeader { kind: VerifyKind::AreYouDead, from: Some(cx.local().into()) };
     cx.send_down(WireMessage::unicast(m, Body::Empty).with_header(id, Header::Verify(header)));
 }
@@ -245,7 +249,7 @@ impl Protocol for VerifySuspect2 {
         Spec {
             name: self.config.name,
             id: Some(self.config.id),
-            interests: Interests { events: true, patient_timers: true, ..Interests::default() },
+            interests: Interests { events: true, deferrable_timers: true, ..Interests::default() },
             provides: &[Facility::Verification],
             needs_below: &[Facility::FailureDetection],
             needs_above: &[Facility::Membership],
@@ -285,9 +289,9 @@ impl Protocol for VerifySuspect2 {
                 }
                 self.schedule(cx);
             }
-            (Dir::Up, Event::Failure(FailureEvent::Refuses(m))) => {
+            (Dir::Up, Event::Failure(FailureEvent::AllPortsRefused(m))) => {
                 if let Some(s) = self.suspects.get_mut(m) {
-                    s.deadline = s.deadline.min(cx.awake() + GATHER);
+                    s.deadline = s.deadline.min(cx.running_time() + GATHER_DELAY);
                     self.schedule(cx);
                 }
                 return Flow::Stop;

@@ -1,4 +1,4 @@
-//! What is asked, what ends it, and what of it goes up.
+//! Tests of probing, clearing and reporting suspects.
 
 use super::*;
 use crate::testing::solo::{Solo, id, pass_time, view};
@@ -41,7 +41,7 @@ fn passed(s: &Solo) -> Vec<Vec<Uuid>> {
 }
 
 #[test]
-fn a_suspect_that_does_not_answer_is_passed_up_when_its_time_is_over() {
+fn silent_suspect_is_reported_at_timeout() {
     let mut s = member();
     suspect(&mut s, &[2]);
     s.run(Duration::from_millis(1499));
@@ -51,7 +51,7 @@ fn a_suspect_that_does_not_answer_is_passed_up_when_its_time_is_over() {
 }
 
 #[test]
-fn an_answer_clears_the_suspect_above_and_below() {
+fn response_clears_suspicion() {
     let mut s = member();
     suspect(&mut s, &[2]);
     s.run(Duration::from_millis(1400));
@@ -67,7 +67,7 @@ fn an_answer_clears_the_suspect_above_and_below() {
 }
 
 #[test]
-fn each_suspect_has_its_own_full_time() {
+fn each_suspect_has_its_own_timeout() {
     let mut s = member();
     suspect(&mut s, &[2, 3]);
     s.run(Duration::from_millis(500));
@@ -79,7 +79,7 @@ fn each_suspect_has_its_own_full_time() {
 }
 
 #[test]
-fn a_suspect_is_asked_more_than_once() {
+fn suspect_is_probed_repeatedly() {
     let mut s = member();
     suspect(&mut s, &[2]);
     s.run(Duration::from_millis(1600));
@@ -87,7 +87,7 @@ fn a_suspect_is_asked_more_than_once() {
 }
 
 #[test]
-fn nobody_answers_for_another_identity() {
+fn response_from_other_uuid_is_ignored() {
     let mut s = member();
     suspect(&mut s, &[2]);
     s.arrive(9, alive(2));
@@ -99,13 +99,13 @@ fn nobody_answers_for_another_identity() {
 fn refused_connections_end_the_wait_early() {
     let mut s = member();
     suspect(&mut s, &[2]);
-    s.event_up(Event::Failure(FailureEvent::Refuses(id(2))));
+    s.event_up(Event::Failure(FailureEvent::AllPortsRefused(id(2))));
     s.run(Duration::from_millis(50));
     assert_eq!(passed(&s), [[id(2)]]);
 }
 
 #[test]
-fn the_predecessor_speaks_under_its_own_id() {
+fn verify_suspect_uses_its_own_protocol_id() {
     let layer = Box::new(VerifySuspect2::new(VerifySuspectConfig::default()));
     let mut s = Solo::new(1, [layer as Box<dyn Protocol>].into());
     s.install(view(1, &[1, 2, 3]));
@@ -122,7 +122,7 @@ fn the_predecessor_speaks_under_its_own_id() {
 }
 
 #[test]
-fn the_question_is_answered_to_who_asked() {
+fn probe_response_goes_to_requester() {
     let mut s = member();
     let header = VerifyHeader { kind: VerifyKind::AreYouDead, from: Some(id(3).into()) };
     let m = WireMessage::unicast(id(1), Body::Empty)
@@ -134,7 +134,7 @@ fn the_question_is_answered_to_who_asked() {
 }
 
 #[test]
-fn suspicion_of_oneself_and_of_strangers_is_ignored() {
+fn self_and_non_members_are_not_verified() {
     let mut s = member();
     suspect(&mut s, &[1, 77]);
     s.run(Duration::from_secs(3));
@@ -152,7 +152,7 @@ fn a_view_without_the_suspect_ends_its_verification() {
 }
 
 #[test]
-fn who_accused_the_suspect_and_why_goes_up_with_it() {
+fn verified_suspicion_keeps_accuser_and_evidence() {
     let mut s = member();
     suspect(&mut s, &[2]);
     s.run(Duration::from_secs(2));
@@ -167,12 +167,12 @@ fn who_accused_the_suspect_and_why_goes_up_with_it() {
 }
 
 #[test]
-fn a_member_that_stood_still_while_it_waited_waits_on() {
+fn local_pause_does_not_expire_verification() {
     let mut s = member();
     suspect(&mut s, &[2]);
     s.now += Duration::from_secs(60);
     s.stack.advance(s.now, false);
-    assert!(passed(&s).is_empty(), "the answer may be on its way");
+    assert!(passed(&s).is_empty(), "the response may be in flight");
     s.arrive(2, alive(2));
     s.run(Duration::from_secs(10));
     assert!(passed(&s).is_empty());
@@ -182,7 +182,7 @@ fn tagged(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::VERIFIES)
 }
 
-/// Tagged members 1 to `n` in one view.
+/// Returns members 1 to `n` in one view, all with the verification capability.
 fn group(n: u64) -> Vec<Solo> {
     let ids: Vec<Uuid> = (1..=n).map(tagged).collect();
     let view = Arc::new(View::new(1, ids[0], ids));
@@ -201,61 +201,61 @@ fn accuse(group: &mut [Solo], m: u64) {
     group[0].event_up(Event::Failure(FailureEvent::Suspect([s].into())));
 }
 
-/// When the first member has let the suspicion through, counted from the start.
-fn let_through(group: &mut [Solo]) -> Option<Time> {
+/// Returns when the first member passed the suspicion up.
+fn verified_at(group: &mut [Solo]) -> Option<Time> {
     core::iter::from_fn(|| group[0].stack.poll_trace())
         .find_map(|(at, t)| matches!(t, Trace::Suspected { .. }).then_some(at))
 }
 
-/// What `from` sends to `to` is lost.
-fn deaf(from: u64, to: u64) -> impl Fn(Uuid, Uuid, &WireMessage) -> bool {
+/// Returns a filter that drops all messages from `from` to `to`.
+fn drop_link(from: u64, to: u64) -> impl Fn(Uuid, Uuid, &WireMessage) -> bool {
     move |a, b, _| (a, b) == (tagged(from), tagged(to))
 }
 
 #[test]
-fn a_suspect_that_answers_another_member_has_time_to_be_heard() {
-    for lost in [deaf(2, 1), deaf(1, 2)] {
+fn indirect_response_extends_timeout() {
+    for lost in [drop_link(2, 1), drop_link(1, 2)] {
         let mut g = group(4);
         accuse(&mut g, 2);
         pass_time(&mut g, Duration::from_secs(6), lost);
         pass_time(&mut g, Duration::from_secs(20), |_, _, _| false);
-        assert_eq!(let_through(&mut g), None);
+        assert_eq!(verified_at(&mut g), None);
     }
 }
 
 #[test]
-fn a_suspect_that_never_reaches_us_goes_although_others_hear_it() {
+fn timeout_extensions_are_bounded() {
     let mut g = group(4);
     accuse(&mut g, 2);
-    pass_time(&mut g, Duration::from_secs(20), deaf(2, 1));
-    assert_eq!(let_through(&mut g), Some(Time::ZERO + Duration::from_secs(9)));
+    pass_time(&mut g, Duration::from_secs(20), drop_link(2, 1));
+    assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_secs(9)));
 }
 
 #[test]
-fn nobody_speaks_for_the_dead() {
+fn dead_suspect_gets_no_extension() {
     let mut g = group(4);
     accuse(&mut g, 2);
     pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == tagged(2));
-    assert_eq!(let_through(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
+    assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
 }
 
 #[test]
-fn a_stranger_is_asked_for_nothing_and_believed_nothing() {
+fn indirect_response_from_non_member_is_ignored() {
     let mut g = group(3);
     accuse(&mut g, 2);
     let header = VerifyHeader { kind: VerifyKind::IAmNotDead, from: Some(id(9).into()) };
-    let mut lie =
+    let mut forged =
         WireMessage::unicast(tagged(1), Body::bytes(Payload::Alive(tagged(2)).to_bytes()))
             .with_header(ProtId::VERIFY_SUSPECT2, Header::Verify(header));
-    lie.src = Some(id(9).into());
-    g[0].arrive(9, lie);
+    forged.src = Some(id(9).into());
+    g[0].arrive(9, forged);
     pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == tagged(2));
-    assert_eq!(let_through(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
+    assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
 }
 
-/// The vectors of docs/reference/wire-extensions.md.
+/// Checks the vectors in docs/reference/wire-extensions.md.
 #[test]
-fn the_bytes_are_those_of_the_document() {
+fn encoding_matches_documented_vectors() {
     let mut bytes = Vec::from([1]);
     // JGroups writes the least significant half first.
     bytes.extend(2u64.to_be_bytes());

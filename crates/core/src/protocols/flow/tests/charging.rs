@@ -1,9 +1,9 @@
-//! What a message costs, and whom.
+//! Tests of message costs and the accounts that they are charged to.
 
 use super::*;
 
 #[test]
-fn both_ends_begin_with_the_maximum_and_count_the_same() {
+fn both_ends_start_at_maximum_and_count_equally() {
     let mut c = cluster(2, 1_000_000, 0.1);
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 1_000_000);
     c.consuming[1] = false;
@@ -14,7 +14,7 @@ fn both_ends_begin_with_the_maximum_and_count_the_same() {
 }
 
 #[test]
-fn a_multicast_costs_its_length_at_every_member_the_sender_included() {
+fn multicast_is_charged_to_every_member() {
     let mut c = cluster(3, 1_000_000, 0.1);
     for _ in 0..10 {
         c.cast(0, 10_000, 1);
@@ -26,7 +26,7 @@ fn a_multicast_costs_its_length_at_every_member_the_sender_included() {
 }
 
 #[test]
-fn a_message_above_the_maximum_is_refused_at_once() {
+fn message_above_max_credits_is_refused() {
     let mut c = cluster(2, 1_000_000, 0.1);
     let op = c.cast(0, 1_000_001, 1);
     c.step();
@@ -38,7 +38,7 @@ fn a_message_above_the_maximum_is_refused_at_once() {
 }
 
 #[test]
-fn messages_without_own_copy_cost_nothing_at_the_sender() {
+fn multicast_without_loopback_is_free_at_sender() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[0] = false;
     let mut last = None;
@@ -53,11 +53,11 @@ fn messages_without_own_copy_cost_nothing_at_the_sender() {
 }
 
 #[test]
-fn a_unicast_to_oneself_costs_credit_whatever_it_says_of_copies_and_gets_it_back() {
+fn unicast_to_self_is_charged_despite_dont_loopback() {
     let mut c = cluster(2, 100_000, 0.1);
     let mut last = None;
     for _ in 0..3 {
-        // Too much for what is left, too little to be given back unasked.
+        // Larger than the remaining credit, but below the threshold for an unprompted grant.
         let mut m = Message::unicast(c.id(0), Body::bytes([1].repeat(60_000)));
         m.hints = Hints::DONT_LOOPBACK;
         last = Some(c.send(0, m));
@@ -67,7 +67,7 @@ fn a_unicast_to_oneself_costs_credit_whatever_it_says_of_copies_and_gets_it_back
 }
 
 #[test]
-fn empty_messages_cost_the_floor_between_tagged_members_and_nothing_towards_java() {
+fn empty_message_costs_floor_except_with_jgroups() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.cast(0, 0, 0);
@@ -96,7 +96,7 @@ fn exempt_messages_pass_without_credit() {
 }
 
 #[test]
-fn accounts_are_whole_at_quiescence_whatever_the_flags() {
+fn accounts_balance_at_quiescence_for_any_flags() {
     for seed in 0..10 {
         let mut rng = Rng::new(seed);
         let mut c = cluster(3, 50_000, 0.4);

@@ -1,5 +1,4 @@
-//! A pair of accounts on an imperfect network, against the rules that must hold at every instant
-//! (INVARIANTS E1, E2, E4, E7, E9).
+//! Tests of a pair of accounts on a lossy network, against invariants E1, E2, E4, E7 and E9.
 
 use crate::protocols::flow::credits::{Account, Terms, Transit};
 use crate::{Rng, Time};
@@ -17,7 +16,7 @@ enum Packet {
     Request(u64),
 }
 
-/// What the network does to credit messages; data always arrives, in order.
+/// Fault probabilities for credit messages. Data always arrives, in order.
 #[derive(Clone, Copy)]
 struct Faults {
     loss: f64,
@@ -30,12 +29,12 @@ struct Pair {
     faults: Faults,
     sender: Account,
     receiver: Account,
-    /// Sizes of messages that wait at the sender, the head first.
+    /// Sizes of the messages queued at the sender, head first.
     waiting: VecDeque<u64>,
     ask_at: Option<Time>,
     /// Received, not yet consumed.
     queued: VecDeque<u64>,
-    flying: BTreeMap<(Time, u64), Packet>,
+    packets: BTreeMap<(Time, u64), Packet>,
     sent: u64,
     last_data: Time,
 }
@@ -52,13 +51,13 @@ impl Pair {
             waiting: VecDeque::new(),
             ask_at: None,
             queued: VecDeque::new(),
-            flying: BTreeMap::new(),
+            packets: BTreeMap::new(),
             sent: 0,
             last_data: Time::ZERO,
         }
     }
 
-    fn fly(&mut self, p: Packet) {
+    fn transmit(&mut self, p: Packet) {
         let delay = self.rng.duration(Duration::from_millis(1), Duration::from_millis(300));
         let mut at = self.now + delay;
         let control = !matches!(p, Packet::Data(_));
@@ -70,10 +69,10 @@ impl Pair {
             return;
         }
         self.sent += 1;
-        self.flying.insert((at, self.sent), p);
+        self.packets.insert((at, self.sent), p);
         if control && self.rng.chance(self.faults.duplication) {
             self.sent += 1;
-            self.flying.insert((at + delay, self.sent), p);
+            self.packets.insert((at + delay, self.sent), p);
         }
     }
 
@@ -89,10 +88,10 @@ impl Pair {
             self.sender.out.spend(size);
             self.waiting.pop_front();
             self.ask_at = None;
-            self.fly(Packet::Data(size));
+            self.transmit(Packet::Data(size));
         }
         if let Some(amount) = self.sender.out.request(self.head(), due, None, &TERMS) {
-            self.fly(Packet::Request(amount));
+            self.transmit(Packet::Request(amount));
         }
         if due {
             self.ask_at = None;
@@ -111,7 +110,7 @@ impl Pair {
 
     fn grant(&mut self, amount: Option<u64>) {
         if let Some(amount) = amount {
-            self.fly(Packet::Grant(amount));
+            self.transmit(Packet::Grant(amount));
         }
     }
 
@@ -132,13 +131,13 @@ impl Pair {
         }
     }
 
-    /// The next thing that happens; false if there is nothing.
+    /// Processes the next event. Returns false if there is none.
     fn step(&mut self, may_consume: bool) -> bool {
         if may_consume && !self.queued.is_empty() && self.rng.chance(0.3) {
             self.consume();
             return true;
         }
-        let packet = self.flying.keys().next().map(|(at, _)| *at);
+        let packet = self.packets.keys().next().map(|(at, _)| *at);
         let resync = self.receiver.inc.resync_at();
         let Some(at) = [packet, self.ask_at, resync].into_iter().flatten().min() else {
             if may_consume && !self.queued.is_empty() {
@@ -149,7 +148,7 @@ impl Pair {
         };
         self.now = self.now.max(at);
         if packet == Some(at) {
-            if let Some((_, p)) = self.flying.pop_first() {
+            if let Some((_, p)) = self.packets.pop_first() {
                 self.arrive(p);
             }
         } else if resync == Some(at) {
@@ -164,10 +163,10 @@ impl Pair {
     }
 
     fn in_flight(&self, which: impl Fn(&Packet) -> Option<u64>) -> u64 {
-        self.flying.values().filter_map(which).sum()
+        self.packets.values().filter_map(which).sum()
     }
 
-    /// Everything that the maximum is divided into.
+    /// Returns the sum of all parts of the credit, which should equal the maximum.
     fn total(&self) -> u64 {
         let inc = &self.receiver.inc;
         self.sender.out.balance()
@@ -190,7 +189,7 @@ impl Pair {
             }
         }
         panic!(
-            "messages wait for ever: head {}, balance {}",
+            "messages are blocked indefinitely: head {}, balance {}",
             self.head(),
             self.sender.out.balance()
         );
@@ -213,7 +212,7 @@ fn credit_is_conserved_at_every_instant() {
         p.finish();
         assert_eq!(p.total(), TERMS.max, "seed {seed}");
         assert_eq!(p.receiver.inc.unconsumed(), 0);
-        // What is left ungranted is below the threshold, and a request fetches it.
+        // The ungranted remainder is below the threshold, and a request releases it.
         p.waiting.push_back(TERMS.max);
         p.pump(false);
         p.finish();
@@ -222,7 +221,7 @@ fn credit_is_conserved_at_every_instant() {
 }
 
 #[test]
-fn lost_and_repeated_credit_messages_neither_block_for_ever_nor_exceed_the_maximum() {
+fn credit_survives_loss_and_duplication() {
     for seed in 0..200 {
         let mut p = Pair::new(seed, Faults { loss: 0.3, duplication: 0.3 });
         for _ in 0..300 {
@@ -246,7 +245,7 @@ fn ask(a: &mut Account, amount: u64) -> Option<u64> {
 }
 
 #[test]
-fn a_request_is_answered_at_once_with_what_was_consumed() {
+fn request_is_granted_the_consumed_bytes() {
     let mut a = account();
     a.inc.arrived(3_000);
     assert_eq!(a.inc.consumed(2_000, Time::ZERO, &TERMS), None);
@@ -254,22 +253,22 @@ fn a_request_is_answered_at_once_with_what_was_consumed() {
 }
 
 #[test]
-fn a_request_that_finds_nothing_is_answered_at_the_next_consumed_byte() {
+fn pending_request_is_granted_at_next_consumed_byte() {
     let mut a = account();
     a.inc.arrived(3_000);
     assert_eq!(ask(&mut a, 500), None);
     assert_eq!(a.inc.consumed(1, Time::ZERO, &TERMS), Some(1));
     assert_eq!(a.inc.consumed(498, Time::ZERO, &TERMS), None);
-    assert_eq!(a.inc.consumed(1, Time::ZERO, &TERMS), Some(499), "the rest comes in one piece");
     assert_eq!(
-        a.inc.consumed(1_000, Time::ZERO, &TERMS),
-        None,
-        "and then the threshold counts again"
+        a.inc.consumed(1, Time::ZERO, &TERMS),
+        Some(499),
+        "the remainder is granted at once"
     );
+    assert_eq!(a.inc.consumed(1_000, Time::ZERO, &TERMS), None, "the threshold applies again");
 }
 
 #[test]
-fn a_request_below_the_threshold_teaches_a_lower_one() {
+fn request_lowers_an_unreachable_threshold() {
     let mut a = account();
     a.inc.arrived(3_000);
     assert_eq!(a.inc.consumed(3_000, Time::ZERO, &TERMS), None);
@@ -282,7 +281,7 @@ fn a_request_below_the_threshold_teaches_a_lower_one() {
 }
 
 #[test]
-fn a_request_that_only_came_early_teaches_nothing() {
+fn early_request_keeps_the_threshold() {
     let mut a = account();
     a.inc.arrived(10_000);
     assert_eq!(a.inc.consumed(1_000, Time::ZERO, &TERMS), None);
@@ -292,7 +291,7 @@ fn a_request_that_only_came_early_teaches_nothing() {
 }
 
 #[test]
-fn a_request_that_nothing_follows_is_granted_without_consumption() {
+fn request_followed_by_silence_resynchronises() {
     let mut a = account();
     assert_eq!(ask(&mut a, 700), None);
     let due = Time::ZERO + Duration::from_secs(1);
@@ -306,17 +305,17 @@ fn a_request_that_overtook_data_or_crossed_a_grant_proves_nothing() {
     let mut a = account();
     assert_eq!(ask(&mut a, 700), None);
     a.inc.arrived(1);
-    assert_eq!(a.inc.resync_at(), None, "it overtook data");
+    assert_eq!(a.inc.resync_at(), None, "the request overtook data");
     assert_eq!(a.inc.consumed(1, Time::ZERO, &TERMS), Some(1));
     assert_eq!(ask(&mut a, 700), None);
-    assert_eq!(a.inc.resync_at(), None, "it crossed a grant");
+    assert_eq!(a.inc.resync_at(), None, "the request crossed a grant");
     let later = Time::ZERO + Duration::from_secs(1);
     assert_eq!(a.inc.requested(700, later, &TERMS), None);
     assert_eq!(a.inc.resync_at(), Some(later + Duration::from_secs(1)));
 }
 
 #[test]
-fn who_asks_again_and_again_does_not_wait_longer_for_it() {
+fn repeated_requests_do_not_postpone_resync() {
     let at = |ms: u64| Time::ZERO + Duration::from_millis(ms);
     let mut a = account();
     assert_eq!(a.inc.requested(700, at(0), &TERMS), None);
@@ -330,20 +329,20 @@ fn a_request_proves_nothing_while_a_grant_is_not_acknowledged() {
     let at = |s: u64| Time::ZERO + Duration::from_secs(s);
     let mut a = account();
     a.inc.grants = Transit::Unmarked;
-    assert!(!a.inc.grants.look(Some((4, 5))));
+    assert!(!a.inc.grants.poll(Some((4, 5))));
     assert_eq!(a.inc.requested(700, at(10), &TERMS), None);
     assert!(!a.inc.proves(false, at(11)));
-    assert!(a.inc.grants.look(Some((5, 9))), "what was sent later does not matter");
-    assert!(!a.inc.proves(false, at(12)), "what the grant lets go has time to arrive");
+    assert!(a.inc.grants.poll(Some((5, 9))), "later messages are irrelevant");
+    assert!(!a.inc.proves(false, at(12)), "released data gets time to arrive");
     assert_eq!(a.inc.resync_at(), Some(at(13)));
     assert!(a.inc.proves(false, at(13)));
 }
 
 #[test]
-fn with_its_connection_a_grant_is_lost() {
+fn grant_is_lost_with_its_connection() {
     for connection in [None, Some((0, 3))] {
         let mut grants = Transit::Upto(7);
-        assert!(grants.look(connection));
+        assert!(grants.poll(connection));
     }
 }
 
@@ -362,24 +361,24 @@ fn the_overdraft_is_at_most_one_maximum_and_repaid_first() {
     a.inc.arrived(4_000);
     assert_eq!(ask_ahead(&mut a), None);
     assert_eq!((a.inc.unconsumed(), a.inc.overdraft()), (20_000, 10_000));
-    assert_eq!(a.inc.consumed(10_000, Time::ZERO, &TERMS), None, "it repays");
+    assert_eq!(a.inc.consumed(10_000, Time::ZERO, &TERMS), None, "the overdraft is repaid");
     assert_eq!(a.inc.overdraft(), 0);
     assert_eq!(a.inc.consumed(1, Time::ZERO, &TERMS), Some(1), "the last request is still open");
 }
 
 #[test]
-fn nothing_is_granted_ahead_of_what_is_here() {
+fn overdraft_is_limited_to_received_data() {
     let mut a = account();
     a.inc.arrived(700);
     assert_eq!(ask(&mut a, 6_000), None);
     assert_eq!(a.inc.overdraw_pending(Time::ZERO, &TERMS), Some(700));
     assert_eq!(a.inc.overdraw_pending(Time::ZERO, &TERMS), None);
     a.inc.arrived(300);
-    assert_eq!(a.inc.overdraw_pending(Time::ZERO, &TERMS), Some(300), "when more is here");
+    assert_eq!(a.inc.overdraw_pending(Time::ZERO, &TERMS), Some(300), "more data has arrived");
 }
 
 #[test]
-fn an_open_request_is_answered_ahead_when_a_call_begins_to_wait() {
+fn pending_request_is_granted_as_overdraft() {
     let mut a = account();
     a.inc.arrived(10_000);
     assert_eq!(ask(&mut a, 800), None);
@@ -388,18 +387,18 @@ fn an_open_request_is_answered_ahead_when_a_call_begins_to_wait() {
 }
 
 #[test]
-fn exhausted_credit_is_not_asked_for_before_its_time_unless_the_peer_is_known_to_be_late() {
+fn request_waits_for_block_time_unless_peer_is_late() {
     let mut a = account();
     a.out.spend(9_000);
     assert_eq!(a.out.request(2_000, false, None, &TERMS), None);
     assert_eq!(a.out.request(2_000, true, None, &TERMS), Some(1_000));
     a.out.credit(1_000, &TERMS);
     a.out.spend(2_000);
-    assert_eq!(a.out.request(2_000, false, None, &TERMS), Some(2_000), "it was answered in full");
+    assert_eq!(a.out.request(2_000, false, None, &TERMS), Some(2_000), "granted in full before");
     assert_eq!(a.out.request(2_000, false, None, &TERMS), None, "once");
 }
 
-/// A Java member that grants too late for us.
+/// Returns the account with a JGroups member whose unprompted grants come too late.
 fn late_java_receiver() -> Account {
     let mut a = Account::new(&TERMS, 1, false);
     a.out.spend(10_000);
@@ -411,7 +410,7 @@ fn late_java_receiver() -> Account {
 }
 
 #[test]
-fn a_java_receiver_that_grants_too_late_is_asked_at_once_for_all_that_it_has_taken() {
+fn late_jgroups_receiver_is_asked_for_all_received_bytes() {
     let mut a = late_java_receiver();
     assert_eq!(a.out.request(2_000, false, Some(9_000), &TERMS), Some(9_000));
     a.out.credit(9_000, &TERMS);
@@ -419,14 +418,14 @@ fn a_java_receiver_that_grants_too_late_is_asked_at_once_for_all_that_it_has_tak
 }
 
 #[test]
-fn a_java_receiver_that_takes_nothing_is_asked_for_one_message_per_blocking_time() {
+fn stalled_jgroups_receiver_is_asked_once_per_block_time() {
     let mut a = late_java_receiver();
     assert_eq!(a.out.request(2_000, false, Some(1_999), &TERMS), None);
     assert_eq!(a.out.request(2_000, true, Some(1_999), &TERMS), Some(2_000));
 }
 
 #[test]
-fn a_java_receiver_that_grants_unasked_is_late_no_more() {
+fn unprompted_grant_clears_late_jgroups_receiver() {
     let mut a = late_java_receiver();
     a.out.credit(6_000, &TERMS);
     assert!(!a.out.needs_claim());
@@ -443,7 +442,7 @@ fn maxima_above_32_bits_work() {
 }
 
 #[test]
-fn costs_have_a_floor_between_members_of_this_toolkit() {
+fn cost_has_a_floor_between_rgroups_members() {
     let costs = |floored: bool| -> Vec<u64> {
         let a = Account::new(&TERMS, 1, floored);
         [0, 1, 128, 129].map(|n| a.cost(n)).into()
@@ -453,23 +452,23 @@ fn costs_have_a_floor_between_members_of_this_toolkit() {
 }
 
 #[test]
-fn a_confined_sender_never_has_more_than_its_share_and_never_has_to_ask() {
+fn confined_sender_stays_within_share_without_requests() {
     let (mut a, share) = (account(), TERMS.max / 10);
     a.inc.confine(share, Time(1), &TERMS);
     for n in 0..1000 {
         a.out.spend(share / 5);
         a.inc.arrived(share / 5);
-        let for_room = a.inc.refill_share(Time::ZERO, &TERMS);
-        // The reader takes four shares at a time.
+        let refill = a.inc.refill_share(Time::ZERO, &TERMS);
+        // The application consumes four shares at a time.
         let read = if n % 20 == 19 { a.inc.unconsumed() } else { 0 };
-        for grant in for_room.into_iter().chain(a.inc.consumed(read, Time::ZERO, &TERMS)) {
+        for grant in refill.into_iter().chain(a.inc.consumed(read, Time::ZERO, &TERMS)) {
             a.out.credit(grant, &TERMS);
             assert!(a.out.balance() <= share);
         }
         assert_eq!(a.out.balance() + a.inc.unconsumed() + a.inc.ungranted(), TERMS.max);
     }
-    assert_eq!(ask(&mut a, 3 * share), Some(3 * share), "a large message gets what it needs");
+    assert_eq!(ask(&mut a, 3 * share), Some(3 * share), "a request can exceed the share");
     assert_eq!(ask(&mut a, 1), Some(share / 2));
     a.inc.review_share(Time(1), &TERMS);
-    assert!(!a.inc.is_confined(), "its time is over");
+    assert!(!a.inc.is_confined(), "the limit has expired");
 }

@@ -1,4 +1,4 @@
-//! When credit is granted and asked for.
+//! Tests of when credit is granted and requested.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn receivers_grant_once_when_the_threshold_is_reached() {
 }
 
 #[test]
-fn positive_but_insufficient_credit_is_asked_for_at_once() {
+fn insufficient_credit_is_requested_immediately() {
     let mut c = cluster(2, 1_000_000, 0.2);
     c.cast(0, 700_000, 1);
     let second = c.cast(0, 500_000, 2);
@@ -54,7 +54,7 @@ fn min_credits_alone_is_the_threshold() {
 }
 
 #[test]
-fn min_block_time_is_another_name_of_max_block_time() {
+fn min_block_time_is_an_alias_of_max_block_time() {
     let mut config = MfcConfig::default();
     config.set("min_block_time", "3000").expect("a known attribute");
     assert_eq!(config.effective_block_time(), 3 * SECOND);
@@ -65,7 +65,7 @@ fn min_block_time_is_another_name_of_max_block_time() {
 }
 
 #[test]
-fn the_first_request_leaves_after_max_block_time() {
+fn first_request_is_sent_after_max_block_time() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.lose = Box::new(|_, _, m| is_fc(m, FcHeader::Replenish));
     for _ in 0..11 {
@@ -77,7 +77,7 @@ fn the_first_request_leaves_after_max_block_time() {
 }
 
 #[test]
-fn requests_go_to_members_below_zero_until_each_has_answered() {
+fn requests_repeat_until_each_blocker_grants() {
     let mut c = cluster(4, 1_000_000, 0.1);
     let ids: Vec<Uuid> = (0..4).map(|i| c.id(i)).collect();
     (c.consuming[2], c.consuming[3]) = (false, false);
@@ -88,12 +88,12 @@ fn requests_go_to_members_below_zero_until_each_has_answered() {
     c.resume(2);
     c.run(5 * SECOND);
     assert_eq!(asks(&c, ids[1]), [], "its credit is not exhausted");
-    assert_eq!(asks(&c, ids[2]).len(), 1, "it has answered");
+    assert_eq!(asks(&c, ids[2]).len(), 1, "it has granted credit");
     assert_eq!(asks(&c, ids[3]), [Time::ZERO + 5 * SECOND, Time::ZERO + 10 * SECOND]);
 }
 
 #[test]
-fn requests_let_nothing_past_a_consumer_that_stopped() {
+fn requests_do_not_bypass_a_stalled_consumer() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.consuming[1] = false;
     for _ in 0..40 {
@@ -109,8 +109,8 @@ fn requests_let_nothing_past_a_consumer_that_stopped() {
 }
 
 #[test]
-fn members_that_send_from_where_they_receive_do_not_deadlock() {
-    // Neither application takes anything before its own large sends are done.
+fn sending_from_the_receive_loop_does_not_deadlock() {
+    // Neither application consumes anything before its own large sends complete.
     let mut c = cluster(2, 100_000, 0.1);
     (c.consuming[0], c.consuming[1]) = (false, false);
     let mut ops = Vec::new();
@@ -124,7 +124,7 @@ fn members_that_send_from_where_they_receive_do_not_deadlock() {
 }
 
 #[test]
-fn a_consumer_that_stopped_and_calls_nothing_grants_nothing_ahead() {
+fn no_overdraft_without_a_pending_operation() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.unicast(0, 1, 100_000, 1);
@@ -135,7 +135,7 @@ fn a_consumer_that_stopped_and_calls_nothing_grants_nothing_ahead() {
 }
 
 #[test]
-fn java_requests_are_answered_with_what_was_asked_if_so_configured() {
+fn java_mode_grants_the_requested_amount() {
     let config = UfcConfig {
         max_credits: ByteSize(100_000),
         credit_requests: CreditRequests::Java,
@@ -150,7 +150,7 @@ fn java_requests_are_answered_with_what_was_asked_if_so_configured() {
 }
 
 #[test]
-fn credit_of_strangers_and_nonsense_changes_nothing() {
+fn foreign_and_malformed_credit_messages_are_ignored() {
     let mut c = cluster(2, 100_000, 0.4);
     let (me, peer) = (c.id(0), c.id(1));
     c.consuming[1] = false;
@@ -163,10 +163,10 @@ fn credit_of_strangers_and_nonsense_changes_nothing() {
         m.src = Some(from.into());
         m
     };
-    let stranger = crate::testing::cluster::tagged(9);
+    let non_member = crate::testing::cluster::tagged(9);
     for m in [
-        control(stranger, FcHeader::Replenish, Body::Long(50_000)),
-        control(stranger, FcHeader::CreditRequest, Body::Long(50_000)),
+        control(non_member, FcHeader::Replenish, Body::Long(50_000)),
+        control(non_member, FcHeader::CreditRequest, Body::Long(50_000)),
         control(peer, FcHeader::Replenish, Body::Long(-50_000)),
         control(peer, FcHeader::Replenish, Body::Empty),
         control(peer, FcHeader::CreditRequest, Body::Long(0)),
@@ -198,9 +198,9 @@ fn granting_twice_is_visible_in_the_accounts() {
 }
 
 #[test]
-fn credit_that_was_granted_ahead_is_not_lost_when_it_was_not_needed() {
+fn unneeded_overdraft_is_not_lost() {
     let mut c = cluster(2, 100_000, 0.4);
-    // A call of member 1 waits for its own copies; it consumes what member 0 sends.
+    // A send of member 1 is blocked by its unconsumed loopback messages while member 0 sends.
     let own = c.cast(1, 100_000, 1);
     c.consuming[1] = false;
     c.cast(1, 10, 1);

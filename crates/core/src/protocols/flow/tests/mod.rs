@@ -1,4 +1,4 @@
-//! Both layers at work in small groups, over a network without delay.
+//! Tests of MFC and UFC in small groups, on a network without delay.
 
 mod credits;
 

@@ -1,9 +1,9 @@
-//! What views do to accounts and lines.
+//! Tests of the effect of view changes on accounts and queues.
 
 use super::*;
 
 #[test]
-fn a_view_without_the_debtor_lets_the_multicast_go() {
+fn view_without_the_blocker_releases_multicast() {
     let mut c = cluster(3, 100_000, 0.1);
     c.consuming[2] = false;
     c.cast(0, 100_000, 1);
@@ -28,7 +28,7 @@ fn a_unicast_to_a_member_that_left_is_refused() {
 }
 
 #[test]
-fn a_member_that_returns_begins_with_full_credit_on_both_ends() {
+fn rejoining_member_starts_with_full_credit() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.unicast(0, 1, 100_000, 1);
@@ -39,7 +39,7 @@ fn a_member_that_returns_begins_with_full_credit_on_both_ends() {
     c.install(&[0, 1]);
     assert_eq!(c.account(0, Pool::Unicast, 1).balance, 100_000);
     assert_eq!(c.account(1, Pool::Unicast, 0).unconsumed, 0);
-    // Receipts of the earlier account return nothing to the new one.
+    // Receipts of the earlier account return no credit to the new one.
     c.resume(1);
     c.step();
     assert_eq!(c.account(1, Pool::Unicast, 0).ungranted, 0);
@@ -47,7 +47,7 @@ fn a_member_that_returns_begins_with_full_credit_on_both_ends() {
 }
 
 #[test]
-fn merging_begins_accounts_anew_unless_the_pair_was_together() {
+fn merge_resets_accounts_across_subgroups() {
     let mut c = cluster(3, 100_000, 0.1);
     for to in [1, 2] {
         c.consuming[to] = false;
@@ -55,9 +55,9 @@ fn merging_begins_accounts_anew_unless_the_pair_was_together() {
     }
     c.step();
     let ids: Vec<Uuid> = (0..3).map(|i| c.id(i)).collect();
-    let part = |members: &[Uuid]| View::new(5, members[0], members.to_vec());
+    let subgroup = |members: &[Uuid]| View::new(5, members[0], members.to_vec());
     let mut merged = View::new(6, ids[0], ids.clone());
-    merged.subgroups = [part(&ids[..2]), part(&ids[2..])].into();
+    merged.subgroups = [subgroup(&ids[..2]), subgroup(&ids[2..])].into();
     c.members[0].install(alloc::sync::Arc::new(merged));
     assert_eq!(c.account(0, Pool::Unicast, 1).balance, 40_000);
     assert_eq!(c.account(0, Pool::Unicast, 2).balance, 100_000);

@@ -1,9 +1,9 @@
-//! Messages that wait: who is named, what overtakes, what ends the wait.
+//! Tests of blocked messages: reporting, overtaking and the end of the wait.
 
 use super::*;
 
 #[test]
-fn without_credit_a_send_waits_and_goes_on_with_it() {
+fn send_blocks_until_credit_arrives() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.lose = Box::new(|_, _, m| is_fc(m, FcHeader::Replenish));
     for _ in 0..10 {
@@ -12,14 +12,14 @@ fn without_credit_a_send_waits_and_goes_on_with_it() {
     let waiting = c.cast(0, 100_000, 2);
     c.run(60 * SECOND);
     assert_eq!(c.result(0, waiting), None);
-    // Nothing is queued or in flight any more, so a request that gets through heals the loss.
+    // Nothing is queued or in flight, so a request that gets through repairs the loss.
     c.lose = Box::new(|_, _, _| false);
     c.run(7 * SECOND);
     assert!(c.sent(0, waiting));
 }
 
 #[test]
-fn the_slowest_member_limits_the_group_and_is_named() {
+fn slowest_member_blocks_the_group_and_is_reported() {
     let mut c = cluster(3, 1_000_000, 0.1);
     c.consuming[2] = false;
     let ops: Vec<_> = (0..20).map(|_| c.cast(0, 100_000, 1)).collect();
@@ -36,7 +36,7 @@ fn the_slowest_member_limits_the_group_and_is_named() {
 }
 
 #[test]
-fn a_sender_that_does_not_consume_its_own_copies_is_limited_by_itself() {
+fn unconsumed_loopback_blocks_the_sender() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.consuming[0] = false;
     for _ in 0..11 {
@@ -47,7 +47,7 @@ fn a_sender_that_does_not_consume_its_own_copies_is_limited_by_itself() {
 }
 
 #[test]
-fn a_try_that_would_wait_names_who_limits_it_and_sends_nothing() {
+fn blocked_try_send_reports_blockers_and_sends_nothing() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.unicast(0, 1, 90_000, 1);
@@ -62,7 +62,7 @@ fn a_try_that_would_wait_names_who_limits_it_and_sends_nothing() {
 }
 
 #[test]
-fn a_deadline_ends_the_wait_with_the_name_of_the_member_that_limits() {
+fn expired_send_reports_the_blocker() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.unicast(0, 1, 100_000, 1);
@@ -77,7 +77,7 @@ fn a_deadline_ends_the_wait_with_the_name_of_the_member_that_limits() {
 }
 
 #[test]
-fn a_cancelled_send_is_withdrawn_and_those_behind_it_go_on() {
+fn cancelled_send_unblocks_later_messages() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.unicast(0, 1, 60_000, 1);
@@ -92,7 +92,7 @@ fn a_cancelled_send_is_withdrawn_and_those_behind_it_go_on() {
 }
 
 #[test]
-fn regular_messages_keep_their_order_and_out_of_band_ones_may_overtake() {
+fn oob_messages_overtake_a_blocked_head() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     let to = c.id(1);
@@ -115,7 +115,7 @@ fn regular_messages_keep_their_order_and_out_of_band_ones_may_overtake() {
 }
 
 #[test]
-fn what_overtakes_a_head_costs_at_most_as_much_as_the_head() {
+fn overtaking_is_bounded_by_the_cost_of_the_head() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     let to = c.id(1);
@@ -131,7 +131,7 @@ fn what_overtakes_a_head_costs_at_most_as_much_as_the_head() {
 }
 
 #[test]
-fn stopping_answers_every_waiting_call() {
+fn stop_refuses_blocked_sends() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
     c.unicast(0, 1, 100_000, 1);
@@ -144,7 +144,7 @@ fn stopping_answers_every_waiting_call() {
 }
 
 #[test]
-fn more_than_the_lines_take_waits_above_and_follows_in_order() {
+fn queue_overflow_waits_in_admission_in_order() {
     let config = MfcConfig { max_blocked_messages: 3, ..mfc(100_000, 0.1) };
     let mut c = Cluster::new(2, &config, &ufc(100_000, 0.1), 1_000_000);
     c.consuming[1] = false;
@@ -161,24 +161,24 @@ fn more_than_the_lines_take_waits_above_and_follows_in_order() {
 }
 
 #[test]
-fn a_line_that_moves_is_not_reported_however_long_it_is() {
+fn progressing_queue_is_not_reported() {
     let mut c = cluster(2, 10_000, 0.1);
     c.consuming[1] = false;
     for _ in 0..8 {
         c.unicast(0, 1, 10_000, 1);
     }
-    // Each head waits less than a second, the last message more than six.
+    // Each head waits for less than a second, although the last message waits for more than six.
     for _ in 0..6 {
         c.run(Duration::from_millis(900));
         c.take_one(1);
     }
     assert_eq!(c.blocked[0], []);
     c.run(SECOND + Duration::from_millis(100));
-    assert_eq!(c.blocked[0].len(), 1, "the head stands still now");
+    assert_eq!(c.blocked[0].len(), 1, "the head is blocked now");
 }
 
 #[test]
-fn what_waits_above_a_moving_line_is_not_reported() {
+fn backlog_above_a_progressing_queue_is_not_reported() {
     let config = UfcConfig { max_blocked_messages: 1, ..ufc(10_000, 0.1) };
     let mut c = Cluster::new(2, &mfc(10_000, 0.1), &config, 10_000_000);
     c.consuming[1] = false;

@@ -1,10 +1,10 @@
-//! Random splits, crashes and leaves, after which everybody must agree again.
+//! Random partitions, crashes and message loss, after which all members must converge on one view.
 
 use super::*;
 use crate::Rng;
 
-/// Suspects everybody that is not in reach, as failure detection would in the end.
-pub(super) fn notice(c: &mut Cluster) {
+/// Suspects all unreachable members, as failure detection eventually would.
+pub(super) fn detect_failures(c: &mut Cluster) {
     let all: Vec<Uuid> = c.members.iter().map(|s| s.stack.local()).collect();
     let alive: Vec<Uuid> = all.into_iter().filter(|m| !c.dead.contains(m)).collect();
     for m in alive.iter().map(|m| m.lsb) {
@@ -33,9 +33,9 @@ pub(super) fn split_at_random(c: &mut Cluster, n: u64, rng: &mut Rng) {
     }
 }
 
-pub(super) fn notice_for(c: &mut Cluster, rounds: u64) {
+pub(super) fn run_with_detection(c: &mut Cluster, rounds: u64) {
     for _ in 0..rounds {
-        notice(c);
+        detect_failures(c);
         c.run(ms(250));
     }
 }
@@ -51,54 +51,54 @@ pub(super) fn expect_one_group(c: &mut Cluster, members: &[u64], seed: u64) {
 }
 
 #[test]
-fn any_sequence_of_splits_heals() {
+fn random_partitions_heal() {
     for seed in 0..6 {
         let mut rng = Rng::new(seed);
         let mut c = Cluster::formed(6);
         for _ in 0..4 {
             split_at_random(&mut c, 6, &mut rng);
-            notice_for(&mut c, 1 + rng.below(20));
+            run_with_detection(&mut c, 1 + rng.below(20));
         }
         c.cut.clear();
-        notice_for(&mut c, 200);
+        run_with_detection(&mut c, 200);
         expect_one_group(&mut c, &[1, 2, 3, 4, 5, 6], seed);
     }
 }
 
 #[test]
-fn crashes_during_splits_and_merges_leave_one_group_of_the_survivors() {
+fn survivors_converge_after_crashes_during_merges() {
     for seed in 100..106 {
         let mut rng = Rng::new(seed);
         let mut c = Cluster::formed(6);
         let mut alive: Vec<u64> = (1..=6).collect();
         for _ in 0..3 {
             split_at_random(&mut c, 6, &mut rng);
-            notice_for(&mut c, 1 + rng.below(20));
+            run_with_detection(&mut c, 1 + rng.below(20));
             c.cut.clear();
-            notice_for(&mut c, rng.below(20));
+            run_with_detection(&mut c, rng.below(20));
             if alive.len() > 3 {
                 let victim = alive.remove(rng.below(alive.len() as u64) as usize);
                 c.kill(victim);
             }
         }
-        notice_for(&mut c, 240);
+        run_with_detection(&mut c, 240);
         expect_one_group(&mut c, &alive, seed);
     }
 }
 
 #[test]
-fn lost_membership_messages_do_not_keep_members_apart() {
+fn partitions_merge_under_message_loss() {
     for seed in 200..206 {
         let mut rng = Rng::new(seed);
         let mut c = Cluster::formed(5);
         split_at_random(&mut c, 5, &mut rng);
-        notice_for(&mut c, 10);
+        run_with_detection(&mut c, 10);
         c.cut.clear();
         for _ in 0..80 {
-            notice(&mut c);
+            detect_failures(&mut c);
             c.run_losing(ms(250), |_, _, _| rng.chance(0.1));
         }
-        notice_for(&mut c, 200);
+        run_with_detection(&mut c, 200);
         expect_one_group(&mut c, &[1, 2, 3, 4, 5], seed);
     }
 }

@@ -12,7 +12,7 @@ fn the_coordinator_excludes_a_suspect() {
 }
 
 #[test]
-fn the_next_member_takes_over_from_a_dead_coordinator() {
+fn next_member_succeeds_crashed_coordinator() {
     let mut c = Cluster::formed(3);
     c.kill(1);
     c.suspect(2, &[1]);
@@ -22,7 +22,7 @@ fn the_next_member_takes_over_from_a_dead_coordinator() {
 }
 
 #[test]
-fn suspicions_of_one_turn_make_one_view_and_one_coordinator() {
+fn suspicions_in_one_turn_create_one_view() {
     for order in [[1, 2], [2, 1]] {
         let mut c = Cluster::formed(4);
         c.kill(1);
@@ -32,14 +32,15 @@ fn suspicions_of_one_turn_make_one_view_and_one_coordinator() {
             c.suspect(4, &[m]);
         }
         c.settle();
-        assert_eq!(numbers(&c.at(3).told()), [4]);
+        assert_eq!(numbers(&c.at(3).app_events()), [4]);
         assert_eq!((c.seen_by(3), c.view(3)), (Vec::from([3, 4]), c.view(4)));
     }
 }
 
-/// 3 gets none of the views that 1 makes before it dies, 4 gets all of them.
+/// Member 3 receives none of the views that 1 creates before it crashes, and 4 receives all of
+/// them.
 #[test]
-fn a_successor_that_missed_the_last_views_of_its_predecessors_makes_one_above_them() {
+fn successor_numbers_its_view_above_missed_views() {
     for missed in 1..=3 {
         let mut c = Cluster::formed(4 + missed);
         for n in 0..missed {
@@ -65,7 +66,7 @@ fn a_successor_that_missed_the_last_views_of_its_predecessors_makes_one_above_th
 }
 
 #[test]
-fn a_member_behind_one_that_stays_does_not_act() {
+fn only_first_survivor_acts_on_suspicion() {
     let mut c = Cluster::formed(3);
     c.suspect(3, &[1]);
     c.settle();
@@ -73,7 +74,7 @@ fn a_member_behind_one_that_stays_does_not_act() {
 }
 
 #[test]
-fn a_suspicion_that_is_withdrawn_in_time_has_no_effect() {
+fn withdrawn_suspicion_has_no_effect() {
     let mut c = Cluster::formed(3);
     c.suspect(1, &[3]);
     c.at(1).event_up(Event::Failure(FailureEvent::Unsuspect(Vec::from([id(3)]))));
@@ -82,7 +83,7 @@ fn a_suspicion_that_is_withdrawn_in_time_has_no_effect() {
 }
 
 #[test]
-fn suspicions_of_oneself_and_of_strangers_are_ignored() {
+fn suspicions_of_self_and_non_members_are_ignored() {
     let mut c = Cluster::formed(2);
     c.suspect(1, &[1, 9]);
     c.run(ms(100));
@@ -90,21 +91,21 @@ fn suspicions_of_oneself_and_of_strangers_are_ignored() {
 }
 
 #[test]
-fn nobody_waits_for_the_acknowledgement_of_a_suspect() {
+fn view_ack_of_suspect_is_not_awaited() {
     let mut c = Cluster::formed(5);
     for m in [2, 3, 4, 5] {
         c.kill(m);
     }
     c.suspect(1, &[2, 3]);
     c.run(ms(10));
-    // These two are awaited for the view {1, 4, 5} when the suspicion of them comes.
+    // These two are suspected while their acknowledgements of the view {1, 4, 5} are outstanding.
     c.suspect(1, &[4, 5]);
     c.run(ms(10));
     assert_eq!(c.seen_by(1), [1]);
 }
 
 #[test]
-fn a_coordinator_that_dies_between_view_and_join_answer_is_replaced_for_the_joiner() {
+fn successor_responds_to_joiner_of_crashed_coordinator() {
     let mut c = Cluster::formed(2);
     c.world.lock().unwrap().push(found(2, true, true));
     c.members.push(Solo::new(
@@ -119,14 +120,14 @@ fn a_coordinator_that_dies_between_view_and_join_answer_is_replaced_for_the_join
     c.kill(1);
     c.suspect(2, &[1]);
     c.settle();
-    // The joiner is in the view already, and asks the new coordinator.
+    // The joiner is already in the view and retries with the new coordinator.
     c.at(2).arrive(3, payload::join_request(id(2), id(3)).wire);
     let answered = c.at(2).sent().iter().any(|m| kind(m) == Some(GmsKind::JoinRsp));
     assert!(answered);
 }
 
 #[test]
-fn a_request_that_comes_while_a_view_is_acknowledged_is_not_lost() {
+fn request_during_ack_round_is_not_lost() {
     let mut c = Cluster::formed(4);
     c.kill(4);
     c.at(1).arrive(9, payload::join_request(id(1), id(9)).wire);

@@ -12,7 +12,7 @@ fn payloads(c: &mut Cluster, m: u64) -> Vec<u8> {
 }
 
 #[test]
-fn unicasts_of_a_sender_outside_the_view_wait_for_the_view_and_keep_their_order() {
+fn early_unicasts_are_held_in_order() {
     let mut c = Cluster::formed(2);
     for n in 1..=3 {
         c.at(2).arrive(3, to(2, n));
@@ -24,16 +24,16 @@ fn unicasts_of_a_sender_outside_the_view_wait_for_the_view_and_keep_their_order(
 }
 
 #[test]
-fn the_view_comes_before_what_waited_for_it() {
+fn view_precedes_held_unicasts() {
     let mut c = Cluster::formed(2);
     c.at(2).arrive(3, to(2, 1));
     c.at(2).arrive(1, payload::view_multicast(&view(2, &[1, 2, 3]), None).wire);
-    let told = c.at(2).told();
-    assert!(matches!(&told[..], [AppEvent::View(_), AppEvent::Deliver(_)]));
+    let events = c.at(2).app_events();
+    assert!(matches!(&events[..], [AppEvent::View(_), AppEvent::Deliver(_)]));
 }
 
 #[test]
-fn unicasts_to_a_joiner_wait_for_its_first_view() {
+fn joiner_holds_unicasts_until_first_view() {
     let mut c = Cluster::idle(0);
     c.world.lock().unwrap().push(found(1, true, true));
     c.add(9, GmsConfig::default());
@@ -47,7 +47,7 @@ fn unicasts_to_a_joiner_wait_for_its_first_view() {
 }
 
 #[test]
-fn beyond_the_limit_the_newest_is_dropped() {
+fn newest_unicast_is_dropped_at_hold_limit() {
     let config = GmsConfig { max_held_bytes: ByteSize(3 * 128), ..GmsConfig::default() };
     let mut c = Cluster::formed_with(2, &config);
     for n in 1..=4 {
@@ -58,7 +58,7 @@ fn beyond_the_limit_the_newest_is_dropped() {
 }
 
 #[test]
-fn what_nobody_ever_owns_up_to_is_dropped_after_a_minute() {
+fn held_unicasts_expire_after_a_minute() {
     let mut c = Cluster::formed(1);
     c.at(1).arrive(3, to(1, 1));
     c.at(1).run(ms(60_000));
@@ -69,7 +69,7 @@ fn what_nobody_ever_owns_up_to_is_dropped_after_a_minute() {
 }
 
 #[test]
-fn what_an_excluded_member_sends_is_dropped() {
+fn unicast_from_excluded_member_is_dropped() {
     let mut c = Cluster::formed(3);
     c.kill(3);
     c.suspect(1, &[3]);
@@ -78,9 +78,9 @@ fn what_an_excluded_member_sends_is_dropped() {
     assert_eq!(c.at(1).stack.dropped(crate::DropReason::NotAMember), 1);
 }
 
-/// A merge that is over says nothing about messages of whoever is excluded after it.
+/// A completed merge must not cause messages to be held for a member that is excluded after it.
 #[test]
-fn what_a_member_sends_that_is_excluded_soon_after_a_merge_is_dropped() {
+fn unicast_from_member_excluded_after_merge_is_dropped() {
     let mut c = Cluster::formed(3);
     c.split(&[3]);
     c.suspect(1, &[3]);
@@ -98,7 +98,7 @@ fn what_a_member_sends_that_is_excluded_soon_after_a_merge_is_dropped() {
 }
 
 #[test]
-fn members_of_other_sites_pass() {
+fn unicasts_from_remote_sites_pass() {
     let mut c = Cluster::formed(1);
     let base = wire::address::FlagsUuid { uuid: id(7), flags: 0 };
     let base = wire::address::ExtendedUuid { base, entries: Vec::new() };
@@ -110,7 +110,7 @@ fn members_of_other_sites_pass() {
 }
 
 #[test]
-fn an_unnumbered_multicast_of_a_stranger_is_dropped() {
+fn unreliable_multicast_from_non_member_is_dropped() {
     let mut c = Cluster::formed(2);
     let m = wire::Message::multicast(wire::Body::bytes(Vec::from([1])));
     c.at(2).arrive(3, m.with_flags(wire::Flags::NO_RELIABILITY));
@@ -119,20 +119,21 @@ fn an_unnumbered_multicast_of_a_stranger_is_dropped() {
 }
 
 #[test]
-fn an_unnumbered_multicast_of_a_member_is_delivered() {
+fn unreliable_multicast_from_member_is_delivered() {
     let mut c = Cluster::formed(2);
     let m = wire::Message::multicast(wire::Body::bytes(Vec::from([1])));
     c.at(2).arrive(1, m.with_flags(wire::Flags::NO_RELIABILITY));
     assert_eq!(payloads(&mut c, 2), [1]);
 }
 
-/// Unicast number `n` of member 3, of its first connection.
+/// Returns the unicast with seqno `n` on the first connection of member 3.
 fn numbered(n: i64) -> wire::Message {
     let header = wire::header::UnicastHeader::Data { seqno: n, conn_id: 0, first: n == 1 };
     to(1, n as u8).with_header(ProtId::UNICAST3, Header::Unicast(header))
 }
 
-/// A coordinator over UNICAST3 that keeps three messages of a stranger, and was sent five.
+/// Returns a cluster over UNICAST3 whose coordinator can hold three messages from a non-member and
+/// was sent five.
 fn overfull() -> Cluster {
     let config = GmsConfig { max_held_bytes: ByteSize(3 * 128), ..GmsConfig::default() };
     let mut c = Cluster::formed_over(Layers::Reliable, 2, &config);
@@ -143,7 +144,7 @@ fn overfull() -> Cluster {
 }
 
 #[test]
-fn what_there_is_no_room_for_is_not_acknowledged() {
+fn unicasts_over_hold_limit_are_not_acknowledged() {
     let mut c = overfull();
     c.at(1).run(ms(600));
     let sent = c.at(1).sent();
@@ -157,7 +158,7 @@ fn what_there_is_no_room_for_is_not_acknowledged() {
 }
 
 #[test]
-fn what_there_was_no_room_for_is_delivered_when_it_is_sent_again_after_the_view() {
+fn unicasts_over_hold_limit_arrive_by_retransmission() {
     let mut c = overfull();
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.at(1).run(ms(10));

@@ -13,7 +13,7 @@ fn a_member_leaves() {
 }
 
 #[test]
-fn the_coordinator_leaves_and_the_next_member_takes_over() {
+fn next_member_succeeds_leaving_coordinator() {
     let mut c = Cluster::formed(3);
     c.leave(1);
     c.settle();
@@ -23,14 +23,14 @@ fn the_coordinator_leaves_and_the_next_member_takes_over() {
 }
 
 #[test]
-fn the_last_member_just_leaves() {
+fn last_member_leaves_immediately() {
     let mut c = Cluster::formed(1);
     c.leave(1);
     assert_eq!(c.left(1), Some(true));
 }
 
 #[test]
-fn the_answer_to_a_leaver_needs_no_connection_and_comes_before_the_view() {
+fn leave_response_is_unreliable_and_precedes_view() {
     let mut c = Cluster::formed(3);
     c.at(1).arrive(3, payload::leave_request(id(1), id(3)).wire);
     let sent = c.at(1).sent();
@@ -40,7 +40,7 @@ fn the_answer_to_a_leaver_needs_no_connection_and_comes_before_the_view() {
 }
 
 #[test]
-fn a_lost_answer_is_asked_for_again() {
+fn leave_is_retried_after_lost_response() {
     let mut c = Cluster::formed(3);
     c.leave(3);
     let mut lost = false;
@@ -55,7 +55,7 @@ fn a_lost_answer_is_asked_for_again() {
 }
 
 #[test]
-fn a_leave_without_any_answer_ends_in_time() {
+fn leave_times_out_without_response() {
     let mut c = Cluster::formed(2);
     c.kill(1);
     c.leave(2);
@@ -64,12 +64,12 @@ fn a_leave_without_any_answer_ends_in_time() {
 }
 
 #[test]
-fn leaves_go_on_with_the_next_coordinator() {
+fn leaves_continue_with_next_coordinator() {
     let mut c = Cluster::formed(10);
     for m in 6..=10 {
         c.leave(m);
     }
-    // The coordinator lets them go, but they do not hear of it.
+    // The coordinator removes the leavers, but its responses and views do not reach them.
     c.settle_losing(|_, to, m| {
         to > id(5) && matches!(kind(m), Some(GmsKind::LeaveRsp | GmsKind::View))
     });
@@ -82,7 +82,7 @@ fn leaves_go_on_with_the_next_coordinator() {
 }
 
 #[test]
-fn any_number_of_first_members_can_leave_together() {
+fn oldest_members_can_leave_concurrently() {
     for n in 2..=5 {
         for k in 1..=n {
             let mut c = Cluster::formed(n);
@@ -102,22 +102,22 @@ fn any_number_of_first_members_can_leave_together() {
 }
 
 #[test]
-fn a_coordinator_that_leaves_last_lets_go_whoever_had_asked_it() {
+fn last_coordinator_confirms_pending_leaves() {
     let mut c = Cluster::formed(3);
     c.leave(2);
     c.leave(3);
-    // The requests arrive in the turn in which the coordinator is told to leave.
+    // The requests arrive in the turn in which the coordinator starts its own leave.
     for m in [2, 3] {
         c.at(1).arrive(m, payload::leave_request(id(1), id(m)).wire);
     }
     c.leave(1);
-    assert_eq!(c.left(1), Some(true), "nobody stays");
+    assert_eq!(c.left(1), Some(true), "no member remains");
     c.settle();
     assert_eq!([2, 3].map(|m| c.left(m)), [Some(true); 2]);
 }
 
 #[test]
-fn members_that_leave_one_after_the_other_in_any_order_are_all_let_go() {
+fn consecutive_leaves_are_confirmed_in_any_order() {
     for order in [[1, 3, 2], [3, 1, 2], [2, 1, 3], [2, 3, 1]] {
         let mut c = Cluster::formed(4);
         for m in order {
@@ -133,36 +133,37 @@ fn members_that_leave_one_after_the_other_in_any_order_are_all_let_go() {
 }
 
 #[test]
-fn a_coordinator_finishes_its_view_before_it_leaves() {
+fn coordinator_finishes_view_before_leaving() {
     let mut c = Cluster::formed(3);
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.at(1).run(ms(1));
     c.leave(1);
-    // The successor gets the request to leave after the view it follows, and makes a later one.
+    // The successor receives the leave request after the coordinator's last view, and creates a
+    // later one.
     c.at(1).arrive(4, payload::view_ack(id(1)).wire);
     c.settle();
     assert_eq!((c.view(2).id.id, c.seen_by(3)), (4, Vec::from([2, 3, 4])));
 }
 
 #[test]
-fn asking_twice_is_harmless() {
+fn duplicate_leave_requests_create_one_view() {
     let mut c = Cluster::formed(3);
     for _ in 0..3 {
         c.at(1).arrive(3, payload::leave_request(id(1), id(3)).wire);
     }
     c.settle();
-    assert_eq!(numbers(&c.at(1).told()), [3]);
+    assert_eq!(numbers(&c.at(1).app_events()), [3]);
 }
 
 #[test]
-fn a_request_without_a_member_that_left_is_still_answered() {
+fn leave_request_of_non_member_is_confirmed() {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(9, payload::leave_request(id(1), id(9)).wire);
     assert_eq!(c.at(1).sent().iter().filter_map(kind).next(), Some(GmsKind::LeaveRsp));
 }
 
 #[test]
-fn a_stranger_cannot_make_others_leave() {
+fn non_member_cannot_remove_members() {
     let mut c = Cluster::formed(3);
     c.at(1).arrive(9, payload::leave_request(id(1), id(3)).wire);
     c.settle();
@@ -170,7 +171,7 @@ fn a_stranger_cannot_make_others_leave() {
 }
 
 #[test]
-fn survivors_that_missed_the_last_view_of_a_leaver_heal_by_suspicion() {
+fn survivor_recovers_view_missed_after_leave() {
     let mut c = Cluster::formed(3);
     c.leave(1);
     c.settle_losing(|from, to, m| from == id(2) && to == id(3) && kind(m) == Some(GmsKind::View));
@@ -180,29 +181,29 @@ fn survivors_that_missed_the_last_view_of_a_leaver_heal_by_suspicion() {
 }
 
 #[test]
-fn a_coordinator_of_jgroups_is_told_of_whom_to_exclude_by_failure_detection() {
-    // These identities carry no mark, so all are taken for members of JGroups.
+fn exclusion_reaches_jgroups_coordinator_as_suspicion() {
+    // These UUIDs carry no capability flags, so all members count as JGroups members.
     let mut c = Cluster::formed(3);
     let s = c.at(3);
     s.sent();
     s.event_down(Event::Membership(MembershipEvent::Exclude([id(2)].into())));
-    assert_eq!(s.sent().iter().filter_map(kind).count(), 0, "it would ignore a request of ours");
+    assert_eq!(s.sent().iter().filter_map(kind).count(), 0, "JGroups ignores forwarded leaves");
     let below = s.below.lock().unwrap();
     assert!(below.iter().any(|(_, e)| matches!(e, Event::Membership(MembershipEvent::Exclude(list)) if list[..] == [id(2)])));
 }
 
 #[test]
-fn a_coordinator_excludes_on_its_own_account_at_once_and_tells_who_it_was() {
+fn coordinator_excludes_directly_and_notifies_member() {
     let mut c = Cluster::formed(3);
     c.at(1).event_down(Event::Membership(MembershipEvent::Exclude([id(3), id(77)].into())));
     c.settle();
     assert_eq!((c.seen_by(1), c.seen_by(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
-    let told = c.at(3).told();
-    assert!(told.iter().any(|e| matches!(e, AppEvent::Rejoining { .. })), "{told:?}");
+    let events = c.at(3).app_events();
+    assert!(events.iter().any(|e| matches!(e, AppEvent::Rejoining { .. })), "{events:?}");
 }
 
 #[test]
-fn a_queued_request_extends_the_wait_up_to_five_timeouts() {
+fn queued_leave_waits_up_to_five_timeouts() {
     let mut c = Cluster::formed(2);
     c.kill(1);
     c.leave(2);
@@ -216,7 +217,7 @@ fn a_queued_request_extends_the_wait_up_to_five_timeouts() {
 }
 
 #[test]
-fn a_member_that_may_have_missed_the_leavers_view_does_not_confirm_the_leave() {
+fn non_coordinator_does_not_confirm_unknown_leaver() {
     let mut c = Cluster::formed(2);
     c.at(2).sent();
     c.at(2).arrive(9, payload::leave_retry(id(2), id(9)).wire);

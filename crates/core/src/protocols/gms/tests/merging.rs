@@ -3,23 +3,25 @@ use crate::protocols::gms::payload;
 use crate::testing::solo::view;
 use crate::wire::MergeId;
 
-/// Members 1 to `n`, split into `part` and the others, both sides having noticed.
-fn split(n: u64, part: &[u64]) -> Cluster {
+/// Returns members 1 to `n`, split into `partition` and the rest, after both sides have installed
+/// their views.
+fn split(n: u64, partition: &[u64]) -> Cluster {
     let mut c = Cluster::formed(n);
-    let others: Vec<u64> = (1..=n).filter(|m| !part.contains(m)).collect();
-    c.split(part);
-    c.suspect(part[0], &others);
-    c.suspect(others[0], part);
+    let others: Vec<u64> = (1..=n).filter(|m| !partition.contains(m)).collect();
+    c.split(partition);
+    c.suspect(partition[0], &others);
+    c.suspect(others[0], partition);
     c.run(ms(20));
-    for (m, side) in [(part[0], part), (others[0], &others[..])] {
+    for (m, side) in [(partition[0], partition), (others[0], &others[..])] {
         assert_eq!(c.seen_by(m), side);
-        c.at(m).told();
+        c.at(m).app_events();
     }
     c
 }
 
-fn merge_views(told: &[AppEvent]) -> Vec<Arc<View>> {
-    told.iter()
+fn merge_views(events: &[AppEvent]) -> Vec<Arc<View>> {
+    events
+        .iter()
         .filter_map(|e| match e {
             AppEvent::View(v) if v.is_merge() => Some(Arc::clone(v)),
             _ => None,
@@ -28,7 +30,7 @@ fn merge_views(told: &[AppEvent]) -> Vec<Arc<View>> {
 }
 
 #[test]
-fn two_halves_merge_into_one_view_with_both_as_subgroups() {
+fn merged_view_lists_both_subgroups() {
     let mut c = split(4, &[3, 4]);
     c.cut.clear();
     c.run(ms(8000));
@@ -42,17 +44,17 @@ fn two_halves_merge_into_one_view_with_both_as_subgroups() {
 }
 
 #[test]
-fn a_healed_split_makes_one_merged_view_and_no_more() {
+fn healed_partition_creates_one_merged_view() {
     let mut c = split(3, &[3]);
     c.cut.clear();
     c.run(ms(60_000));
     for m in 1..=3 {
-        assert_eq!(merge_views(&c.at(m).told()).len(), 1, "member {m}");
+        assert_eq!(merge_views(&c.at(m).app_events()).len(), 1, "member {m}");
     }
 }
 
 #[test]
-fn a_split_heals_within_seconds() {
+fn partition_heals_within_seconds() {
     let mut c = split(3, &[3]);
     c.cut.clear();
     c.run(ms(6500));
@@ -60,7 +62,7 @@ fn a_split_heals_within_seconds() {
 }
 
 #[test]
-fn several_parts_merge_at_once() {
+fn several_partitions_merge() {
     let mut c = Cluster::formed(5);
     c.split(&[2]);
     c.split(&[5]);
@@ -81,7 +83,7 @@ fn several_parts_merge_at_once() {
 }
 
 #[test]
-fn the_number_of_a_merged_view_is_above_all_others() {
+fn merged_view_has_highest_number() {
     let mut c = split(3, &[3]);
     let before = [c.view(1).id.id, c.view(3).id.id];
     c.cut.clear();
@@ -90,7 +92,7 @@ fn the_number_of_a_merged_view_is_above_all_others() {
 }
 
 #[test]
-fn members_that_do_not_answer_are_left_out() {
+fn merge_omits_unresponsive_members() {
     let mut c = split(4, &[3, 4]);
     c.cut.clear();
     c.kill(4);
@@ -99,7 +101,7 @@ fn members_that_do_not_answer_are_left_out() {
 }
 
 #[test]
-fn a_leader_that_dies_in_the_middle_blocks_nobody() {
+fn merge_times_out_after_leader_crash() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
     c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
@@ -115,18 +117,18 @@ fn a_leader_that_dies_in_the_middle_blocks_nobody() {
 }
 
 #[test]
-fn a_joiner_that_gave_up_asking_is_not_let_in() {
+fn stale_join_request_is_discarded() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
     c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
     c.settle();
     c.at(3).arrive(9, payload::join_request(id(3), id(9)).wire);
     c.run(ms(11_000));
-    assert_eq!(c.seen_by(3), [3, 4], "it is in another group by now");
+    assert_eq!(c.seen_by(3), [3, 4], "the joiner may be in another group by now");
 }
 
 #[test]
-fn a_second_merge_is_refused_while_one_is_going_on() {
+fn concurrent_merge_is_rejected() {
     let mut c = split(4, &[3, 4]);
     for n in [7, 8] {
         let merge = MergeId { initiator: id(n).into(), id: 1 };
@@ -140,7 +142,7 @@ fn a_second_merge_is_refused_while_one_is_going_on() {
 }
 
 #[test]
-fn a_cancellation_counts_only_with_the_right_id_and_from_the_leader() {
+fn cancellation_requires_merge_id_and_leader() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
     c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
@@ -159,10 +161,10 @@ fn is_merging(c: &mut Cluster, m: u64) -> bool {
     }
 }
 
-/// What it contributed is not its view any more: a view made of it would join what is together
-/// already, and make members jump over messages that they could still get.
+/// The contributed view is outdated. A merged view built from it would merge members that are
+/// already together, and make them skip messages that they could still receive.
 #[test]
-fn a_member_that_installs_another_view_gives_up_the_merge() {
+fn new_view_cancels_merge() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
     c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
@@ -172,7 +174,7 @@ fn a_member_that_installs_another_view_gives_up_the_merge() {
 }
 
 #[test]
-fn a_merged_view_of_another_merge_is_ignored() {
+fn merged_view_with_wrong_merge_id_is_ignored() {
     let mut c = split(4, &[3, 4]);
     let v = View { subgroups: Arc::new([]), ..View::clone(&view(9, &[1, 2, 3, 4])) };
     let digest = v.members.iter().map(|m| (*m, SeqnoPair::default())).collect();
@@ -182,27 +184,27 @@ fn a_merged_view_of_another_merge_is_ignored() {
 }
 
 #[test]
-fn a_member_that_leaves_during_the_merge_is_not_merged_back() {
+fn leave_during_merge_is_forwarded() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
     c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
     c.settle();
     c.leave(4);
     c.settle();
-    // The leader had the answer before the leave.
-    let parts: Arc<[View]> =
+    // The leader received the merge response before the leave.
+    let subgroups: Arc<[View]> =
         [View::clone(&view(4, &[1, 2])), View::clone(&view(4, &[3, 4]))].into();
-    let v = View { subgroups: parts, ..View::clone(&view(9, &[1, 2, 3, 4])) };
+    let v = View { subgroups: subgroups, ..View::clone(&view(9, &[1, 2, 3, 4])) };
     let digest = v.members.iter().map(|m| (*m, SeqnoPair::default())).collect();
     c.at(3).arrive(1, payload::merge_installation(id(3), &merge, &v, &digest).wire);
-    let told = c.at(3).sent();
+    let sent = c.at(3).sent();
     let passed_on =
-        told.iter().any(|m| kind(m) == Some(GmsKind::LeaveReq) && m.dest == Some(id(1).into()));
+        sent.iter().any(|m| kind(m) == Some(GmsKind::LeaveReq) && m.dest == Some(id(1).into()));
     assert!(passed_on);
 }
 
 #[test]
-fn a_member_that_missed_a_view_is_sent_it_again_instead_of_a_merge() {
+fn missed_view_is_retransmitted_instead_of_merged() {
     let mut c = Cluster::formed(3);
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.run_losing(ms(2500), |_, to, m| to == id(3) && matches!(kind(m), Some(GmsKind::View)));
@@ -213,16 +215,16 @@ fn a_member_that_missed_a_view_is_sent_it_again_instead_of_a_merge() {
 }
 
 #[test]
-fn a_stable_group_makes_no_views() {
+fn stable_group_creates_no_views() {
     let mut c = Cluster::formed(3);
     c.run(ms(60_000));
     for m in 1..=3 {
-        assert!(numbers(&c.at(m).told()).is_empty());
+        assert!(numbers(&c.at(m).app_events()).is_empty());
     }
 }
 
 #[test]
-fn a_member_that_was_excluded_without_noticing_comes_back_by_a_merge() {
+fn unaware_excluded_member_returns_by_merge() {
     let mut c = Cluster::formed(3);
     c.suspect(1, &[3]);
     c.settle();
@@ -231,8 +233,9 @@ fn a_member_that_was_excluded_without_noticing_comes_back_by_a_merge() {
     assert_eq!((c.view(1).members.len(), c.view(3)), (3, c.view(1)));
 }
 
-/// Members 1, 2 and 3, 4 have merged, but 4 has heard nothing of it, and 5 has joined since.
-fn merged_unheard_by_four() -> Cluster {
+/// Returns a cluster in which {1, 2} and {3, 4} have merged and 5 has joined since. Member 4 has
+/// missed both views.
+fn merge_missed_by_four() -> Cluster {
     let mut c = split(4, &[3, 4]);
     c.cut.clear();
     let views_to_4 =
@@ -243,33 +246,33 @@ fn merged_unheard_by_four() -> Cluster {
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
     c.run_losing(ms(20), views_to_4);
     assert_eq!((c.seen_by(1).len(), c.seen_by(4)), (5, Vec::from([3, 4])));
-    c.at(4).told();
+    c.at(4).app_events();
     c
 }
 
 #[test]
-fn who_missed_a_merged_view_gets_it_before_the_one_that_follows() {
-    let mut c = merged_unheard_by_four();
-    // It is in another group than 1, so it can take views of 3 alone.
+fn missed_merged_view_precedes_its_successor() {
+    let mut c = merge_missed_by_four();
+    // Member 1 is not in the view of 4, so 4 accepts views only from 3.
     let merge = payload::view_inquiry(id(3), c.view(4).id).wire;
     c.at(3).arrive(4, merge);
     let sent: Vec<_> =
         c.at(3).sent().into_iter().filter(|m| m.dest == Some(id(4).into())).collect();
     assert!(
         sent.iter().all(|m| !m.flags.contains(wire::Flags::OOB)),
-        "out of band, one could overtake the other"
+        "OOB views could be reordered"
     );
     c.at(4).arrive_all(3, sent);
-    let told = c.at(4).told();
-    assert_eq!(merge_views(&told).len(), 1, "{told:?}");
-    assert_eq!(numbers(&told).len(), 2);
+    let events = c.at(4).app_events();
+    assert_eq!(merge_views(&events).len(), 1, "{events:?}");
+    assert_eq!(numbers(&events).len(), 2);
     assert_eq!(c.view(4), c.view(1));
 }
 
 #[test]
-fn who_is_known_to_have_the_merged_view_gets_the_one_that_follows_alone() {
-    let mut c = merged_unheard_by_four();
-    let merge = c.at(3).told().iter().find_map(|e| match e {
+fn known_merged_view_is_not_retransmitted() {
+    let mut c = merge_missed_by_four();
+    let merge = c.at(3).app_events().iter().find_map(|e| match e {
         AppEvent::View(v) if v.is_merge() => Some(v.id),
         _ => None,
     });

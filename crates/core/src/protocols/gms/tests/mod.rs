@@ -1,4 +1,5 @@
-//! Behaviour of GMS over a perfect network and a reliable layer that only knows digests.
+//! Tests of GMS over a lossless network, with a stub for reliable multicast that only provides
+//! digests.
 
 mod churn;
 mod crash;
@@ -33,11 +34,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use std::sync::Mutex;
 
-/// Who answers discovery, as each joiner finds it.
+/// The members that every joiner's discovery finds.
 type World = Arc<Mutex<Vec<Found>>>;
 
-/// Stands for discovery, which answers at once, and for reliable multicast, in which everybody has
-/// sent so many messages.
+/// A stub for discovery, which responds immediately, and for reliable multicast, in whose digests
+/// every member has sent `sent` messages.
 #[derive(Debug, Default)]
 struct Below {
     world: World,
@@ -78,28 +79,28 @@ fn found(m: u64, server: bool, coordinator: bool) -> Found {
     Found { member: id(m), server, coordinator, first_hand: false, physical: None }
 }
 
-/// As `found`, by its own word.
-fn answers(m: u64, server: bool, coordinator: bool) -> Found {
+/// Like `found`, but reported by the member itself.
+fn responder(m: u64, server: bool, coordinator: bool) -> Found {
     Found { first_hand: true, ..found(m, server, coordinator) }
 }
 
-/// What is between GMS and the network.
+/// The layers between GMS and the network.
 #[derive(Clone, Copy, PartialEq)]
 enum Layers {
-    /// Nothing that keeps messages: the network is perfect where a test does not say otherwise.
+    /// No reliability layers. The network is lossless unless a test drops messages.
     Plain,
     /// NAKACK2, UNICAST3 and STABLE.
     Reliable,
 }
 
-/// Members 1.. on one network that can be split.
+/// Members numbered from 1, on a network that can be partitioned.
 struct Cluster {
     layers: Layers,
     members: Vec<Solo>,
     world: World,
-    /// Pairs that cannot hear each other.
+    /// The (sender, receiver) pairs between which all messages are lost.
     cut: BTreeSet<(Uuid, Uuid)>,
-    /// Who is dead.
+    /// The crashed members.
     dead: BTreeSet<Uuid>,
 }
 
@@ -108,7 +109,7 @@ fn ms(n: u64) -> Duration {
 }
 
 impl Cluster {
-    /// `n` members that have not connected.
+    /// Starts `n` members with no coordinator for discovery to find.
     fn idle(n: u64) -> Self {
         Self::with(n, &GmsConfig::default())
     }
@@ -121,7 +122,7 @@ impl Cluster {
         c
     }
 
-    /// Nobody yet.
+    /// Creates an empty cluster.
     fn over(layers: Layers) -> Self {
         Cluster {
             layers,
@@ -152,7 +153,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Members 1 to `n` in one view, of which 1 is coordinator.
+    /// Starts members 1 to `n` in one view, with 1 as coordinator.
     fn formed(n: u64) -> Self {
         Self::formed_with(n, &GmsConfig::default())
     }
@@ -170,7 +171,7 @@ impl Cluster {
         }
         for m in 1..=n {
             assert_eq!(c.view(m).members.len(), n as usize);
-            c.at(m).told();
+            c.at(m).app_events();
         }
         c
     }
@@ -183,18 +184,18 @@ impl Cluster {
         self.at(m).stack.group().view.clone().expect("the member is in a view")
     }
 
-    /// The members of `m`'s view.
+    /// Returns the members of `m`'s view.
     fn seen_by(&mut self, m: u64) -> Vec<u64> {
         let view = self.at(m).stack.group().view.clone();
         view.iter().flat_map(|v| v.members.iter().map(|m| m.lsb)).collect()
     }
 
-    /// Delivers messages until nobody has any.
+    /// Delivers messages until none are in flight.
     fn settle(&mut self) {
         self.settle_losing(|_, _, _| false);
     }
 
-    /// As `settle`, but the network loses what `lose` says.
+    /// Like `settle`, but drops the messages for which `lose` returns true.
     fn settle_losing(&mut self, mut lose: impl FnMut(Uuid, Uuid, &wire::Message) -> bool) {
         let (cut, dead) = (&self.cut, &self.dead);
         exchange(&mut self.members, |from, to, m| {
@@ -224,11 +225,11 @@ impl Cluster {
         }
     }
 
-    /// These members cannot hear the others.
-    fn split(&mut self, part: &[u64]) {
+    /// Partitions the given members from the others.
+    fn split(&mut self, partition: &[u64]) {
         for s in &self.members {
             let other = s.stack.local();
-            for m in part.iter().map(|m| id(*m)).filter(|_| !part.contains(&other.lsb)) {
+            for m in partition.iter().map(|m| id(*m)).filter(|_| !partition.contains(&other.lsb)) {
                 self.cut.extend([(m, other), (other, m)]);
             }
         }
@@ -238,10 +239,10 @@ impl Cluster {
         self.dead.insert(id(m));
     }
 
-    /// Verified suspicion of `suspects` at `m`.
+    /// Injects a verified suspicion of `suspects` at `m`.
     fn suspect(&mut self, m: u64, suspects: &[u64]) {
         let by = id(m);
-        let why = Evidence::NobodyListens;
+        let why = Evidence::NotListening;
         let list = suspects.iter().map(|s| Suspicion { member: id(*s), by, why }).collect();
         self.at(m).event_up(Event::Failure(FailureEvent::Suspect(list)));
     }
@@ -250,23 +251,24 @@ impl Cluster {
         self.at(m).event_down(Event::Membership(MembershipEvent::Disconnect));
     }
 
-    /// Whether `m` has left, and whether that was confirmed.
+    /// Returns whether the leave of `m` was confirmed, or `None` if `m` has not left.
     fn left(&mut self, m: u64) -> Option<bool> {
-        self.at(m).told().into_iter().find_map(|e| match e {
+        self.at(m).app_events().into_iter().find_map(|e| match e {
             AppEvent::Disconnected { confirmed } => Some(confirmed),
             _ => None,
         })
     }
 
-    fn facts(&mut self, m: u64) -> Vec<Trace> {
+    fn traces(&mut self, m: u64) -> Vec<Trace> {
         let stack = &mut self.at(m).stack;
         core::iter::from_fn(|| stack.poll_trace()).map(|(_, t)| t).collect()
     }
 }
 
-/// The views the application was told of, by number.
-fn numbers(told: &[AppEvent]) -> Vec<u64> {
-    told.iter()
+/// Returns the view numbers of the view events in `events`.
+fn numbers(events: &[AppEvent]) -> Vec<u64> {
+    events
+        .iter()
         .filter_map(|e| match e {
             AppEvent::View(v) => Some(v.id.id),
             _ => None,
@@ -274,7 +276,7 @@ fn numbers(told: &[AppEvent]) -> Vec<u64> {
         .collect()
 }
 
-/// The kind of a message of GMS.
+/// Returns the GMS message type of `m`.
 fn kind(m: &wire::Message) -> Option<GmsKind> {
     match m.headers.get(ProtId::GMS) {
         Some(Header::Gms(h)) => Some(h.kind),

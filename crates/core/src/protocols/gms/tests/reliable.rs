@@ -1,6 +1,6 @@
-//! The same over NAKACK2, UNICAST3 and STABLE, on a network that loses messages.
+//! Tests of GMS over NAKACK2, UNICAST3 and STABLE on a lossy network.
 
-use super::churn::{expect_one_group, notice_for, split_at_random};
+use super::churn::{expect_one_group, run_with_detection, split_at_random};
 use super::*;
 use crate::Rng;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ fn members_multicast_to_each_other_after_joining() {
 }
 
 #[test]
-fn a_joiner_receives_what_is_sent_right_after_its_view() {
+fn joiner_receives_multicasts_sent_after_its_view() {
     let mut c = formed(2);
     for n in 0..5 {
         c.at(1).send(data(&std::format!("before {n}")), None);
@@ -59,7 +59,7 @@ fn joins_succeed_while_messages_are_lost() {
 }
 
 #[test]
-fn halves_merge_and_understand_each_other_again() {
+fn multicasts_resume_after_merge() {
     for seed in 0..5 {
         let mut rng = Rng::new(seed);
         let mut c = formed(4);
@@ -68,7 +68,7 @@ fn halves_merge_and_understand_each_other_again() {
         }
         c.settle();
         split_at_random(&mut c, 4, &mut rng);
-        notice_for(&mut c, 4);
+        run_with_detection(&mut c, 4);
         for m in 1..=4 {
             for n in 0..m {
                 c.at(m).send(data(&std::format!("apart {n}")), None);
@@ -76,10 +76,10 @@ fn halves_merge_and_understand_each_other_again() {
         }
         c.run(ms(1000));
         c.cut.clear();
-        notice_for(&mut c, 60);
+        run_with_detection(&mut c, 60);
         expect_one_group(&mut c, &[1, 2, 3, 4], seed);
         for m in 1..=4 {
-            c.at(m).told();
+            c.at(m).app_events();
         }
         for m in 1..=4 {
             c.at(m).send(data(&std::format!("{m}")), None);
@@ -93,24 +93,24 @@ fn halves_merge_and_understand_each_other_again() {
 }
 
 #[test]
-fn splits_crashes_and_losses_leave_one_group_that_talks() {
+fn group_recovers_from_partitions_crashes_and_loss() {
     for seed in 0..6 {
         let mut rng = Rng::new(seed);
         let mut c = formed(5);
         for _ in 0..3 {
             split_at_random(&mut c, 5, &mut rng);
-            notice_for(&mut c, 1 + rng.below(12));
+            run_with_detection(&mut c, 1 + rng.below(12));
             c.cut.clear();
             for _ in 0..rng.below(12) {
-                super::churn::notice(&mut c);
+                super::churn::detect_failures(&mut c);
                 c.run_losing(ms(250), |_, _, _| rng.chance(0.1));
             }
         }
         c.kill(5);
-        notice_for(&mut c, 200);
+        run_with_detection(&mut c, 200);
         expect_one_group(&mut c, &[1, 2, 3, 4], seed);
         for m in 1..=4 {
-            c.at(m).told();
+            c.at(m).app_events();
         }
         c.at(2).send(data("all"), None);
         c.run(ms(3000));
@@ -121,7 +121,7 @@ fn splits_crashes_and_losses_leave_one_group_that_talks() {
 }
 
 #[test]
-fn leavers_are_let_go_while_messages_are_lost() {
+fn leaves_complete_under_message_loss() {
     for seed in 0..10 {
         let mut rng = Rng::new(seed);
         let mut c = formed(5);
@@ -132,7 +132,7 @@ fn leavers_are_let_go_while_messages_are_lost() {
             assert!(c.left(m).is_some(), "seed {seed}, member {m}");
             c.kill(m);
         }
-        notice_for(&mut c, 60);
+        run_with_detection(&mut c, 60);
         expect_one_group(&mut c, &[2, 4, 5], seed);
     }
 }

@@ -4,9 +4,9 @@ use crate::protocols::gms::payload;
 use crate::testing::solo::view;
 
 #[test]
-fn views_after_the_first_travel_as_differences() {
+fn later_views_are_sent_as_deltas() {
     let mut c = Cluster::formed(2);
-    let sizes: Vec<bool> = [3, 4]
+    let is_delta: Vec<bool> = [3, 4]
         .map(|m| {
             c.at(1).arrive(m, payload::join_request(id(1), id(m)).wire);
             let sent = c.at(1).sent();
@@ -17,11 +17,11 @@ fn views_after_the_first_travel_as_differences() {
             matches!(payload::read_view(&v.body), Some(payload::Announced::Delta(_)))
         })
         .into();
-    assert_eq!(sizes, [true, true]);
+    assert_eq!(is_delta, [true, true]);
 }
 
 #[test]
-fn a_view_with_the_same_or_a_lower_number_is_ignored() {
+fn view_without_higher_number_is_ignored() {
     let mut c = Cluster::formed(2);
     for n in [0, 1] {
         c.at(2).arrive(1, payload::view_multicast(&view(n, &[1, 2, 7]), None).wire);
@@ -37,18 +37,18 @@ fn a_view_without_this_member_is_ignored() {
 }
 
 #[test]
-fn a_view_of_a_stranger_is_ignored() {
+fn view_from_non_member_is_ignored() {
     let mut c = Cluster::formed(2);
     c.at(2).arrive(7, payload::view_multicast(&view(9, &[7, 2]), None).wire);
     assert_eq!(c.seen_by(2), [1, 2]);
 }
 
 #[test]
-fn a_difference_on_another_base_is_answered_by_asking_for_the_whole() {
+fn delta_with_wrong_base_triggers_view_request() {
     let mut c = Cluster::formed(2);
     c.add(3, GmsConfig::default());
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
-    // Member 2 misses the view with 4, and gets the one with 5 as a difference to it.
+    // Member 2 misses the view that adds 4, and receives the view that adds 5 as a delta to it.
     c.settle_losing(|_, to, m| to == id(2) && kind(m) == Some(GmsKind::View));
     for m in [2, 3, 4] {
         c.at(1).arrive(m, payload::view_ack(id(1)).wire);
@@ -60,7 +60,7 @@ fn a_difference_on_another_base_is_answered_by_asking_for_the_whole() {
 }
 
 #[test]
-fn a_member_that_does_not_acknowledge_is_sent_the_view_again() {
+fn unacknowledged_view_is_retransmitted() {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.settle_losing(|_, to, m| to == id(2) && kind(m) == Some(GmsKind::View));
@@ -70,7 +70,7 @@ fn a_member_that_does_not_acknowledge_is_sent_the_view_again() {
 }
 
 #[test]
-fn a_view_whose_sender_is_not_in_it_is_acknowledged_before_it_is_installed() {
+fn view_without_its_sender_is_acknowledged_first() {
     let mut c = Cluster::formed(3);
     c.at(3).arrive(1, payload::view_multicast(&view(9, &[2, 3]), None).wire);
     let sent = c.at(3).sent();
@@ -79,10 +79,10 @@ fn a_view_whose_sender_is_not_in_it_is_acknowledged_before_it_is_installed() {
     assert_eq!(c.seen_by(3), [2, 3]);
 }
 
-/// Between the two there may have been a merge, which alone says where the windows begin of those who
-/// were apart.
+/// The gap may hide a merge, and only the merged view specifies where the windows of members from
+/// other partitions start.
 #[test]
-fn a_view_that_does_not_follow_ours_is_asked_for() {
+fn view_number_gap_triggers_view_request() {
     let mut c = Cluster::formed(2);
     c.at(2).arrive(1, payload::view_multicast(&view(3, &[1, 2, 3]), None).wire);
     let asked = c.at(2).sent().iter().filter_map(kind).collect::<Vec<_>>();
@@ -90,11 +90,11 @@ fn a_view_that_does_not_follow_ours_is_asked_for() {
     c.at(2).arrive(1, payload::view_unicast(id(2), &view(3, &[1, 2, 3]), None).wire);
     assert_eq!(c.view(2).id.id, 3);
     c.at(2).arrive(1, payload::view_multicast(&view(4, &[1, 2, 3]), None).wire);
-    assert_eq!(c.view(2).id.id, 4, "what follows is taken at once");
+    assert_eq!(c.view(2).id.id, 4, "the next view is accepted immediately");
 }
 
 #[test]
-fn a_view_that_a_stranger_leads_or_in_another_order_continues_another_one_unless_jgroups_made_it() {
+fn divergent_view_is_rejected_unless_from_jgroups() {
     let [ours, theirs] = [crate::types::capabilities::tagged(3, 9, 0), id(9)];
     let (one, two) = (id(1), id(2));
     for (creator, members, number) in [
@@ -118,7 +118,7 @@ fn a_batch_is_split_at_a_view() {
     c.at(2).arrive_all(1, [data(1), v, data(2)]);
     let order: Vec<&str> = c
         .at(2)
-        .told()
+        .app_events()
         .iter()
         .map(|e| match e {
             AppEvent::View(_) => "view",
@@ -130,16 +130,16 @@ fn a_batch_is_split_at_a_view() {
 }
 
 #[test]
-fn two_views_in_one_batch_are_installed_one_after_the_other() {
+fn views_in_one_batch_are_installed_in_order() {
     let mut c = Cluster::formed(2);
     let one = payload::view_multicast(&view(2, &[1, 2, 3]), None).wire;
     let two = payload::view_multicast(&view(3, &[1, 2]), Some(&view(2, &[1, 2, 3]))).wire;
     c.at(2).arrive_all(1, [one, two]);
-    assert_eq!(numbers(&c.at(2).told()), [2, 3]);
+    assert_eq!(numbers(&c.at(2).app_events()), [2, 3]);
 }
 
 #[test]
-fn nonsense_from_a_peer_changes_nothing() {
+fn malformed_gms_payloads_are_ignored() {
     let mut c = Cluster::formed(2);
     for body in [wire::Body::Empty, wire::Body::bytes(Vec::from([0xff; 40]))] {
         for kind in [
@@ -156,16 +156,16 @@ fn nonsense_from_a_peer_changes_nothing() {
 }
 
 #[test]
-fn a_view_number_cannot_exhaust_the_numbers() {
+fn huge_view_number_is_rejected() {
     let mut c = Cluster::formed(2);
     c.at(2).arrive(1, payload::view_multicast(&view(u64::MAX >> 1, &[1, 2]), None).wire);
     assert_eq!(c.view(2).id.id, 1);
 }
 
-/// What the simulator must find: these members disagree.
+/// The simulator must detect this disagreement.
 #[cfg(feature = "mutants")]
 #[test]
-fn a_mutant_that_skips_a_view_disagrees_with_the_others() {
+fn view_skipped_mutant_diverges() {
     let mut c = Cluster::formed(2);
     c.at(2).stack.enable_mutant(crate::stack::mutants::Mutant::ViewSkipped);
     c.add(3, GmsConfig::default());
@@ -174,7 +174,7 @@ fn a_mutant_that_skips_a_view_disagrees_with_the_others() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_mutant_that_applies_differences_to_any_base_has_other_members_in_the_same_view() {
+fn delta_on_wrong_base_mutant_diverges() {
     let mut c = Cluster::formed(2);
     c.at(2).stack.enable_mutant(crate::stack::mutants::Mutant::DeltaOnWrongBase);
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
@@ -198,9 +198,9 @@ fn missing_acks(c: &mut Cluster) -> u64 {
     found
 }
 
-/// Member 2 acknowledged nothing of the view with 3, and the wait for it is over; the view with 4
-/// was announced.
-fn owing() -> Cluster {
+/// Returns a cluster in which the round for the view that added 3 timed out without an
+/// acknowledgement from 2, and the view that adds 4 has been announced.
+fn with_outstanding_acks() -> Cluster {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.at(1).run(ms(1));
@@ -212,12 +212,12 @@ fn owing() -> Cluster {
 }
 
 #[test]
-fn an_acknowledgement_of_an_earlier_view_does_not_count_for_the_present_one() {
-    let mut c = owing();
+fn ack_of_earlier_view_does_not_count_for_current() {
+    let mut c = with_outstanding_acks();
     for m in [3, 4] {
         c.at(1).arrive(m, payload::view_ack(id(1)).wire);
     }
-    // That view was sent once and three times again, and each copy is acknowledged at last.
+    // The earlier view was sent once and retransmitted three times. Each copy is now acknowledged.
     for _ in 0..4 {
         c.at(1).arrive(2, payload::view_ack(id(1)).wire);
         assert_eq!(missing_acks(&mut c), 1);
@@ -227,8 +227,8 @@ fn an_acknowledgement_of_an_earlier_view_does_not_count_for_the_present_one() {
 }
 
 #[test]
-fn a_member_that_never_acknowledged_an_earlier_view_delays_one_round_at_most() {
-    let mut c = owing();
+fn missing_earlier_ack_delays_at_most_one_round() {
+    let mut c = with_outstanding_acks();
     for m in [3, 4] {
         c.at(1).arrive(m, payload::view_ack(id(1)).wire);
     }
@@ -236,7 +236,7 @@ fn a_member_that_never_acknowledged_an_earlier_view_delays_one_round_at_most() {
     assert_eq!(missing_acks(&mut c), 0);
 }
 
-/// Whom `m` asks for the current view within this time.
+/// Returns the members from which `m` requests the current view within the given time.
 fn inquiries(c: &mut Cluster, m: u64, within: Duration) -> Vec<Uuid> {
     c.at(m).run(within);
     let sent = c.at(m).sent();
@@ -245,17 +245,17 @@ fn inquiries(c: &mut Cluster, m: u64, within: Duration) -> Vec<Uuid> {
 }
 
 #[test]
-fn whoever_shows_a_newer_view_is_asked_for_it() {
+fn newer_view_is_requested_from_its_reporter() {
     let mut c = Cluster::formed(3);
     c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(3))));
-    assert_eq!(inquiries(&mut c, 2, ms(400)), [], "it may be on its way");
+    assert_eq!(inquiries(&mut c, 2, ms(400)), [], "the view may be in flight");
     assert_eq!(inquiries(&mut c, 2, ms(200)), [id(3)]);
     c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(7))));
-    assert_eq!(inquiries(&mut c, 2, ms(1100)), [id(1)], "a stranger cannot answer");
+    assert_eq!(inquiries(&mut c, 2, ms(1100)), [id(1)], "a non-member cannot respond");
 }
 
 #[test]
-fn views_that_do_not_exist_are_asked_for_more_and_more_seldom() {
+fn view_requests_back_off() {
     let mut c = Cluster::formed(3);
     let mut asked = 0;
     for _ in 0..100 {
@@ -266,7 +266,7 @@ fn views_that_do_not_exist_are_asked_for_more_and_more_seldom() {
 }
 
 #[test]
-fn a_member_that_missed_a_view_has_it_soon_after_somebody_shows_it() {
+fn missed_view_is_recovered_promptly() {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
     let lost = |_, to, m: &wire::Message| to == id(2) && kind(m) == Some(GmsKind::View);
@@ -278,7 +278,7 @@ fn a_member_that_missed_a_view_has_it_soon_after_somebody_shows_it() {
 }
 
 #[test]
-fn a_coordinator_asks_nobody() {
+fn coordinator_does_not_request_views() {
     let mut c = Cluster::formed(2);
     c.at(1).event_up(Event::Membership(MembershipEvent::NewerView(id(2))));
     assert_eq!(inquiries(&mut c, 1, ms(5000)), []);

@@ -1,8 +1,8 @@
-//! Views that wait: what is below says when the tails are repaired, and a test says it in its place.
+//! Tests of pending views. The tests signal the end of tail repair in place of reliable multicast.
 
 use super::*;
 use crate::protocols::gms::payload;
-use crate::protocols::gms::payload::JoinAnswer;
+use crate::protocols::gms::payload::JoinResponse;
 use crate::types::capabilities;
 use crate::{Digest, FailureEvent, FlushEvent, Message, ViewId};
 
@@ -15,26 +15,26 @@ fn view(n: u64, creator: u64, members: &[u64]) -> View {
     View::new(n, survivor(creator), members)
 }
 
-/// A member whose views wait.
-struct Waiting {
+/// A member whose views wait for tail repair.
+struct Harness {
     node: Solo,
-    /// How many messages everybody has sent.
+    /// The number of messages that every member has sent.
     sent: Arc<Mutex<i64>>,
 }
 
-impl Waiting {
-    /// Member `n`, that joins `coordinator` or is alone.
+impl Harness {
+    /// Starts member `n`, which joins `coordinator` or forms its own group.
     fn new(n: u64, coordinator: Option<u64>) -> Self {
-        let found = |c| Found { member: survivor(c), ..answers(c, true, true) };
+        let found = |c| Found { member: survivor(c), ..responder(c, true, true) };
         let world = Arc::new(Mutex::new(coordinator.map(found).into_iter().collect()));
         let below = Below { world, ..Below::default() };
         let sent = Arc::clone(&below.sent);
         let layers: [Box<dyn Protocol>; 2] =
             [Box::new(below), Box::new(Gms::new(GmsConfig::default()))];
-        Waiting { node: Solo::topped(n, survivor(n), layers.into()), sent }
+        Harness { node: Solo::topped(n, survivor(n), layers.into()), sent }
     }
 
-    /// Member 1, the coordinator of 1, 2, 3 and 4.
+    /// Returns member 1, the coordinator of {1, 2, 3, 4}.
     fn coordinator() -> Self {
         let mut w = Self::new(1, None);
         for n in [2, 3, 4] {
@@ -48,13 +48,13 @@ impl Waiting {
         w
     }
 
-    /// Member 3 of 1 to 5, which are in their view 4.
+    /// Returns member 3 of {1, 2, 3, 4, 5}, in view 4.
     fn member() -> Self {
         let mut w = Self::new(3, Some(1));
         let joined = view(4, 1, &[1, 2, 3, 4, 5]);
         let digest: Digest = joined.members.iter().map(|m| (*m, SeqnoPair::default())).collect();
-        let welcome = payload::join_response(survivor(3), &joined, &digest, wire::Flags::empty());
-        w.from(1, welcome.expect("a digest of all"));
+        let join_rsp = payload::join_response(survivor(3), &joined, &digest, wire::Flags::empty());
+        w.from(1, join_rsp.expect("digest covers the view"));
         assert_eq!(w.installed(), joined.id);
         w
     }
@@ -70,99 +70,101 @@ impl Waiting {
     }
 
     fn suspect(&mut self, n: u64) {
-        let (member, by, why) = (survivor(n), survivor(1), Evidence::NobodyListens);
+        let (member, by, why) = (survivor(n), survivor(1), Evidence::NotListening);
         self.node.event_up(Event::Failure(FailureEvent::Suspect(
             [Suspicion { member, by, why }].into(),
         )));
         self.node.run(ms(100));
     }
 
-    /// What waits for `number` of `creator` is agreed on.
+    /// Signals that tail repair has finished for view `number` of `creator`.
     fn repaired(&mut self, number: u64, creator: u64) {
         let view = ViewId { id: number, creator: survivor(creator) };
         self.node.event_up(Event::Flush(FlushEvent::Repaired { view, agreed: true }));
     }
 
     fn installed(&mut self) -> ViewId {
-        self.node.stack.group().view.as_ref().map(|v| v.id).expect("it is in a group")
+        self.node.stack.group().view.as_ref().map(|v| v.id).expect("member has a view")
     }
 
-    /// Who was let in, into which members, and from which number of each member on.
-    fn let_in(&mut self) -> Vec<(Uuid, Vec<Uuid>, Vec<i64>)> {
+    /// Returns the join responses that were sent: the joiner, the view's members, and each member's
+    /// starting seqno.
+    fn join_responses(&mut self) -> Vec<(Uuid, Vec<Uuid>, Vec<i64>)> {
         let sent = self.node.sent().into_iter().map(Message::from);
-        let answers = sent.filter(|m| kind(&m.wire) == Some(GmsKind::JoinRsp));
-        let read = |m: Message| match payload::read_join_answer(&m.body) {
-            Some(JoinAnswer::Welcome(v, d)) => {
+        let responses = sent.filter(|m| kind(&m.wire) == Some(GmsKind::JoinRsp));
+        let read = |m: Message| match payload::read_join_response(&m.body) {
+            Some(JoinResponse::Accepted(v, d)) => {
                 let to = m.dest.as_ref().and_then(wire::Address::uuid)?;
                 Some((to, v.members.to_vec(), d.iter().map(|(_, p)| p.delivered).collect()))
             }
             _ => None,
         };
-        answers.filter_map(read).collect()
+        responses.filter_map(read).collect()
     }
 }
 
 #[test]
-fn joiners_of_a_view_that_waits_are_answered_when_it_is_installed() {
-    let mut w = Waiting::coordinator();
+fn join_response_waits_for_pending_view() {
+    let mut w = Harness::coordinator();
     w.joins(5);
     w.suspect(4);
-    assert_eq!(w.let_in(), []);
-    // What is sent from now on, 5 receives too.
+    assert_eq!(w.join_responses(), []);
+    // Member 5 must also receive the messages sent from now on.
     *w.sent.lock().unwrap() = 7;
     w.repaired(4, 1);
     let members = [1, 2, 3, 5].map(survivor).to_vec();
-    assert_eq!(w.let_in(), [(survivor(5), members, [0, 0, 0, 0].to_vec())]);
+    assert_eq!(w.join_responses(), [(survivor(5), members, [0, 0, 0, 0].to_vec())]);
 }
 
 #[test]
-fn who_asks_to_join_again_while_its_view_waits_is_answered_once() {
-    let mut w = Waiting::coordinator();
+fn repeated_join_during_pending_view_gets_one_response() {
+    let mut w = Harness::coordinator();
     w.joins(5);
     w.suspect(4);
     w.joins(5);
-    assert_eq!(w.let_in(), []);
+    assert_eq!(w.join_responses(), []);
     w.repaired(4, 1);
-    assert_eq!(w.let_in().len(), 1);
+    assert_eq!(w.join_responses().len(), 1);
 }
 
 #[test]
-fn joiners_of_a_view_that_is_replaced_are_answered_with_the_one_in_its_place() {
-    let mut w = Waiting::coordinator();
+fn join_response_carries_replacement_view() {
+    let mut w = Harness::coordinator();
     w.joins(5);
     w.suspect(4);
     w.joins(6);
-    // The view waits for what 3 has to say, which is gone.
+    // The pending view waits for a report from 3, which has crashed.
     w.suspect(3);
     *w.sent.lock().unwrap() = 7;
-    assert_eq!(w.let_in(), []);
+    assert_eq!(w.join_responses(), []);
     w.repaired(5, 1);
     let members = [1, 2, 5, 6].map(survivor).to_vec();
-    let answer = |n: u64| (survivor(n), members.clone(), [0, 0, 0, 0].to_vec());
-    assert_eq!(w.let_in(), [answer(5), answer(6)]);
+    let response = |n: u64| (survivor(n), members.clone(), [0, 0, 0, 0].to_vec());
+    assert_eq!(w.join_responses(), [response(5), response(6)]);
 }
 
 #[test]
-fn joiners_of_a_view_that_waits_for_somebody_who_is_gone_are_answered_at_once() {
-    let mut w = Waiting::coordinator();
+fn join_response_is_sent_once_no_repair_peer_remains() {
+    let mut w = Harness::coordinator();
     w.joins(5);
     w.suspect(4);
     w.suspect(3);
-    assert_eq!(w.let_in(), []);
-    // Nobody is left to agree with.
+    assert_eq!(w.join_responses(), []);
+    // No member remains to agree with.
     w.suspect(2);
-    let answered: Vec<Vec<Uuid>> = w.let_in().into_iter().map(|(_, members, _)| members).collect();
-    assert_eq!(answered, [[1, 5].map(survivor).to_vec()]);
+    let admitted: Vec<Vec<Uuid>> =
+        w.join_responses().into_iter().map(|(_, members, _)| members).collect();
+    assert_eq!(admitted, [[1, 5].map(survivor).to_vec()]);
 }
 
 #[test]
-fn a_member_that_the_pending_view_removes_is_not_reported_as_suspected() {
-    let mut w = Waiting::coordinator();
+fn member_removed_by_pending_view_is_not_suspected() {
+    let mut w = Harness::coordinator();
     w.from(4, payload::leave_request(survivor(1), survivor(4)));
     w.node.run(ms(100));
     w.suspect(4);
     w.suspect(3);
-    let suspected = w.node.told().into_iter().filter_map(|e| match e {
+    let suspected = w.node.app_events().into_iter().filter_map(|e| match e {
         AppEvent::Suspected(s) => Some(s.member),
         _ => None,
     });
@@ -170,10 +172,10 @@ fn a_member_that_the_pending_view_removes_is_not_reported_as_suspected() {
 }
 
 #[test]
-fn the_view_of_the_successor_takes_the_place_of_a_waiting_one_with_the_same_number() {
-    let mut w = Waiting::member();
+fn successor_view_replaces_pending_view_of_same_number() {
+    let mut w = Harness::member();
     w.from(1, payload::view_multicast(&view(5, 1, &[1, 2, 3, 4]), None));
-    // Its coordinator has died, which is not known here yet. 2 succeeds it.
+    // The coordinator has crashed, which this member does not know yet. Member 2 succeeds it.
     w.from(2, payload::view_multicast(&view(5, 2, &[2, 3, 4]), None));
     w.repaired(5, 1);
     assert_eq!(w.installed().id, 4);
@@ -182,8 +184,8 @@ fn the_view_of_the_successor_takes_the_place_of_a_waiting_one_with_the_same_numb
 }
 
 #[test]
-fn a_view_of_whoever_is_not_the_successor_does_not_take_the_place_of_a_waiting_one() {
-    let mut w = Waiting::member();
+fn non_successor_view_does_not_replace_pending_view() {
+    let mut w = Harness::member();
     w.from(1, payload::view_multicast(&view(5, 1, &[1, 2, 3, 4]), None));
     w.from(4, payload::view_multicast(&view(5, 4, &[4, 3]), None));
     w.from(2, payload::view_multicast(&view(5, 2, &[1, 2, 3, 4]), None));

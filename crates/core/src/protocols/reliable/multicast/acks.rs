@@ -1,11 +1,12 @@
-//! NAKACK4's acknowledgements: receivers tell each sender what they have consumed; the sender drops
-//! what every member of the view has acknowledged, and waits when too much is not.
+//! NAKACK4 acknowledgements. Receivers acknowledge the messages they have consumed. The sender
+//! purges messages that every member of the view has acknowledged, and blocks when its window is
+//! full.
 //!
-//! A joiner counts as having acknowledged the messages that were purged before it joined, and the
-//! sender purges nothing more until it acknowledges. Messages after the joiner's digest must still be
-//! available then. Between the digest and the view the coordinator withholds its acknowledgements, so
-//! no sender purges those messages. A sender that is unreachable for longer can purge them, and then
-//! tells the joiner to skip them.
+//! A joining member counts as having acknowledged the messages that were purged before it joined,
+//! and the sender purges nothing more until it acknowledges. Messages after the joining member's
+//! digest must still be available then. Between the digest and the view the coordinator withholds
+//! its acknowledgements, so no sender purges those messages. A sender that is unreachable for
+//! longer can purge them, and then instructs the joining member to skip them.
 
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
@@ -23,20 +24,20 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The state of both halves.
+/// The acknowledgement state for both sending and receiving.
 #[derive(Debug)]
 pub(super) struct Acks {
     capacity: Capacity,
-    /// What each other member of the view has acknowledged of us.
+    /// The highest sequence number that each other member of the view has acknowledged.
     table: BTreeMap<Uuid, i64>,
-    /// The same of ourselves: we get our own messages too.
+    /// The consumption of this member's loopback messages.
     own: Intake,
     pub(super) backlog: Backlog,
-    /// All members acknowledge by bytes too.
+    /// Whether all members also acknowledge by byte count.
     counts_bytes: bool,
-    /// No flow control above sees to consumption.
+    /// Whether this layer tracks consumption, because there is no flow control layer above.
     counts_consumption: bool,
-    /// A joiner or a merge may still need what would be acknowledged or dropped.
+    /// Suspends acknowledgements and purging while a join or merge may still need the messages.
     suspensions: Suspensions,
     last_epoch: u32,
     sent: u64,
@@ -72,36 +73,37 @@ impl Acks {
         self.suspensions.hold(now)
     }
 
-    /// The account of messages of `src`; those of strangers are not passed on.
+    /// Returns the pool that messages from `src` are charged to. Messages from non-members are not
+    /// passed on and have none.
     fn pool(&self, src: Uuid, cx: &Cx<'_>) -> Option<Pool> {
         (self.counts_consumption && cx.is_member(src)).then_some(Pool::Multicast)
     }
 
-    /// What our own calls may be given ahead of consumption.
+    /// Returns the capacity that may be acknowledged in advance while a local operation is pending.
     fn ahead(&self, cx: &Cx<'_>) -> Option<&Capacity> {
         cx.group().calls_pending.then_some(&self.capacity)
     }
 
-    /// Who keeps the own window from moving on.
+    /// Returns the members that keep the send window from advancing.
     fn blockers(&self, window: &Window, local: Uuid) -> Vec<Uuid> {
         let low = window.low();
         let behind = self.table.iter().filter(|(_, n)| **n <= low).map(|(m, _)| *m);
-        // If nobody is behind, this member keeps everything for a view or a merge.
+        // If no member is behind, this member is retaining its messages for a view or a merge.
         let own = self.own.ackable(window.delivered(), None) <= low || behind.clone().count() == 0;
         own.then_some(local).into_iter().chain(behind).collect()
     }
 
-    /// What was accepted and waits for room in the window.
+    /// Summarizes the accepted multicasts that wait for window capacity.
     pub(super) fn unsent(&self, window: &Window, local: Uuid) -> Option<Outstanding> {
         self.backlog.unsent(|_| self.blockers(window, local))
     }
 
-    /// The multicasts that wait for room in the window.
+    /// Returns the multicasts that wait for window capacity.
     pub(super) fn queued(&self) -> impl Iterator<Item = &Message> {
         self.backlog.queued(None)
     }
 
-    /// Whether nobody else lacks anything up to `seqno`.
+    /// Returns whether all other members have acknowledged `seqno`.
     pub(super) fn all_others_have(&self, seqno: i64) -> bool {
         self.table.values().all(|n| *n >= seqno)
     }
@@ -116,8 +118,8 @@ impl Acks {
 }
 
 impl ReliableMulticast {
-    /// Whether a message may have a number now; else it waits, or is refused. What others wait for
-    /// does not, and services of our own may fill as much again.
+    /// Passes `msg` if it may get a sequence number now, and otherwise queues or refuses it. See
+    /// [`Capacity::exempts`] for the messages that bypass a full window.
     pub(super) fn admit(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         let Some(acks) = &mut self.acks else { return Flow::Pass };
         let window = &self.own.window;
@@ -125,22 +127,23 @@ impl ReliableMulticast {
             return Flow::Pass;
         }
         let (messages, bytes) = acks.capacity.free(window, acks.counts_bytes);
-        let room = messages > 0 && msg.length() as u64 <= bytes;
-        let by = match room && acks.backlog.is_empty(None) {
+        let fits = messages > 0 && msg.length() as u64 <= bytes;
+        let by = match fits && acks.backlog.is_empty(None) {
             true => Vec::new(),
             false => acks.blockers(window, cx.local()),
         };
-        acks.backlog.offer(None, msg, room, || by.clone(), cx)
+        acks.backlog.offer(None, msg, fits, || by.clone(), cx)
     }
 
-    /// The account of a new window.
+    /// Creates the acknowledgement state for a new receive window.
     pub(super) fn new_intake(&mut self, delivered: i64) -> Intake {
         let Some(acks) = &mut self.acks else { return Intake::new(0, delivered) };
         acks.last_epoch = acks.last_epoch.wrapping_add(1);
         Intake::new(acks.last_epoch, delivered)
     }
 
-    /// Batches of another member go up.
+    /// Counts batches from `src` that are about to be delivered, and sends an acknowledgement if
+    /// one is due.
     pub(super) fn count_and_acknowledge<const N: usize>(
         &mut self,
         src: Uuid,
@@ -156,7 +159,7 @@ impl ReliableMulticast {
         self.acknowledge_if_due(src, cx);
     }
 
-    /// A batch of our own messages goes up.
+    /// Counts a loopback batch that is about to be delivered.
     pub(super) fn count_own(&mut self, batch: &mut Batch, cx: &Cx<'_>) {
         if let Some(acks) = &mut self.acks {
             let pool = acks.pool(batch.src, cx);
@@ -164,28 +167,29 @@ impl ReliableMulticast {
         }
     }
 
-    /// The application consumed something.
-    pub(super) fn consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        if what.pool != Pool::Multicast {
+    /// Records that the application consumed messages.
+    pub(super) fn consumed(&mut self, receipts: &Consumed, cx: &mut Cx<'_>) {
+        if receipts.pool != Pool::Multicast {
             return;
         }
         let Some(acks) = &mut self.acks else { return };
-        if what.from == cx.local() {
-            acks.own.consumed(what);
+        if receipts.from == cx.local() {
+            acks.own.consumed(receipts);
             self.purge_own(cx);
-        } else if let Some(sender) = self.senders.get_mut(&what.from) {
-            sender.intake.consumed(what);
-            self.acknowledge_if_due(what.from, cx);
+        } else if let Some(sender) = self.senders.get_mut(&receipts.from) {
+            sender.intake.consumed(receipts);
+            self.acknowledge_if_due(receipts.from, cx);
         }
     }
 
-    /// Tells `to` what we have of it, if it is enough; else in the next round.
+    /// Acknowledges to `to` immediately if the threshold is reached, and otherwise in the next
+    /// round.
     fn acknowledge_if_due(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let (Some(acks), Some(sender)) = (&self.acks, self.senders.get(&to)) else { return };
         let upto = sender.intake.ackable(sender.window.delivered(), acks.ahead(cx));
         if sender.intake.is_due(upto, &acks.capacity) && !acks.is_suspended(cx.now) {
             self.acknowledge(to, upto, cx);
-        } else if sender.intake.has_news(upto) {
+        } else if sender.intake.is_ack_pending(upto) {
             self.schedule.tick_later(cx);
         }
     }
@@ -194,14 +198,14 @@ impl ReliableMulticast {
         let (Some(acks), Some(sender)) = (&mut self.acks, self.senders.get_mut(&to)) else {
             return;
         };
-        sender.intake.tell(upto);
+        sender.intake.record_ack(upto);
         acks.sent += 1;
         let header = Header::NakAck(NakAckHeader::Ack(upto));
         let ack = wire::Message::unicast(to, Body::Empty).with_flags(Flags::OOB);
         cx.send_down(ack.with_header(self.settings.id, header));
     }
 
-    /// A round is over: whoever does not know what we have is told.
+    /// Sends all pending acknowledgements. Called once per round.
     pub(super) fn acknowledge_all(&mut self, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         if acks.is_suspended(cx.now) {
@@ -212,16 +216,16 @@ impl ReliableMulticast {
         }
         let Some(acks) = &self.acks else { return };
         let ahead = acks.ahead(cx);
-        let news = self.senders.iter().filter_map(|(m, s)| {
+        let pending = self.senders.iter().filter_map(|(m, s)| {
             let upto = s.intake.ackable(s.window.delivered(), ahead);
-            s.intake.has_news(upto).then_some((*m, upto))
+            s.intake.is_ack_pending(upto).then_some((*m, upto))
         });
-        for (to, upto) in news.collect::<Vec<_>>() {
+        for (to, upto) in pending.collect::<Vec<_>>() {
             self.acknowledge(to, upto, cx);
         }
     }
 
-    /// `from` has everything of ours up to `upto`. Nobody but members of the view counts.
+    /// Handles an acknowledgement from `from` up to `upto`. Only members of the view count.
     pub(super) fn acknowledged(&mut self, from: Uuid, upto: i64, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         acks.received += 1;
@@ -238,14 +242,15 @@ impl ReliableMulticast {
         }
     }
 
-    /// Drops what all have acknowledged; what waited for the room has it.
+    /// Purges the messages that all members have acknowledged, and sends the queued messages that
+    /// now fit.
     pub(super) fn purge_own(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         loop {
             let Some(acks) = &mut self.acks else { return };
             let window = &mut self.own.window;
             let own = acks.own.ackable(window.delivered(), acks.ahead(cx));
-            acks.own.tell(own);
+            acks.own.record_ack(own);
             let least = acks.table.values().copied().min().map_or(own, |least| least.min(own));
             let moved = if acks.is_suspended(cx.now) { None } else { window.purge(least) };
             if let Some(upto) = moved {
@@ -263,7 +268,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// A view: members that left count no more, new ones from now on.
+    /// Updates the set of members that must acknowledge to those of view `v`.
     pub(super) fn expect_acks(&mut self, v: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(acks) = &mut self.acks else { return };
@@ -279,17 +284,17 @@ impl ReliableMulticast {
         self.purge_own(cx);
     }
 
-    /// Events from above that concern acknowledgements.
-    pub(super) fn hear_of_acks(&mut self, ev: &Event, cx: &mut Cx<'_>) {
+    /// Handles the events from above that affect acknowledgements.
+    pub(super) fn handle_ack_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         match ev {
-            Event::Stability(StabilityEvent::SuspendStable(why, time)) => {
-                acks.suspensions.begin(*why, cx.now + *time);
-                // It may end by itself.
+            Event::Stability(StabilityEvent::SuspendStable(reason, time)) => {
+                acks.suspensions.begin(*reason, cx.now + *time);
+                // The suspension may expire, which the tick detects.
                 self.schedule.tick_later(cx);
             }
-            Event::Stability(StabilityEvent::ResumeStable(why)) => {
-                let was_last = acks.suspensions.end(*why, cx.now);
+            Event::Stability(StabilityEvent::ResumeStable(reason)) => {
+                let was_last = acks.suspensions.end(*reason, cx.now);
                 if was_last {
                     self.acknowledge_due(cx);
                 }
@@ -304,7 +309,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// More may be acknowledged than a moment ago.
+    /// Sends the acknowledgements that have become due, and purges the send window.
     fn acknowledge_due(&mut self, cx: &mut Cx<'_>) {
         for m in self.senders.keys().copied().collect::<Vec<_>>() {
             self.acknowledge_if_due(m, cx);
@@ -312,18 +317,23 @@ impl ReliableMulticast {
         self.purge_own(cx);
     }
 
-    /// Something has waited for long.
+    /// Notifies the application of multicasts that have been blocked for too long.
     pub(super) fn report(&mut self, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         let by = acks.blockers(&self.own.window, cx.local());
         acks.backlog.report(|_| by.clone(), cx);
     }
 
-    /// Whether a multicast may enter.
-    pub(super) fn room(&self, length: u64, local: Uuid) -> Option<SendCapacity> {
+    /// Returns the capacity for a multicast of `length` bytes, or `None` with NAKACK2.
+    pub(super) fn send_capacity(&self, length: u64, local: Uuid) -> Option<SendCapacity> {
         let acks = self.acks.as_ref()?;
         let window = &self.own.window;
         let by = || acks.blockers(window, local);
-        Some(acks.backlog.room(None, acks.capacity.free(window, acks.counts_bytes), length, by))
+        Some(acks.backlog.send_capacity(
+            None,
+            acks.capacity.free(window, acks.counts_bytes),
+            length,
+            by,
+        ))
     }
 }

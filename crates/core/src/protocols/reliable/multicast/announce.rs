@@ -1,10 +1,10 @@
-//! Our own multicasts, and the announcement of the last sequence number after a burst: receivers
+//! The send window, and the announcement of the last sequence number after a burst. Receivers
 //! cannot detect the loss of a last message themselves.
 //!
-//! The number is multicast shortly after the burst and then once per `xmit_interval`, three times in
-//! all. After that, each member is asked by unicast until it confirms that it has the message, so
-//! that no outage outlasts the announcements and a healthy group becomes quiet. JGroups members
-//! cannot be asked; for them the multicasts go on until the message is stable.
+//! The sequence number is multicast shortly after the burst and then once per `xmit_interval`,
+//! three times in all. After that, each member is polled by unicast until it confirms that it has
+//! the message, so that no outage outlasts the announcements and a healthy group becomes quiet.
+//! JGroups members cannot be polled; for them the multicasts continue until the message is stable.
 
 use super::super::window::{LEAST_COST, Window};
 use super::ReliableMulticast;
@@ -18,22 +18,24 @@ use crate::{
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// A burst may be over, or an announcement is due.
+/// Timer for detecting the end of a burst and for the next announcement.
 pub(super) const ANNOUNCE: TimerKey = TimerKey(3);
-/// How often a last number is announced: one loss or two are healed without waiting for stability.
+/// Number of announcements after a burst. One or two losses are repaired without waiting for
+/// stability.
 const ANNOUNCEMENTS: u32 = 3;
 
-/// Our own window and what was announced of it.
+/// The send window and its announcement state.
 #[derive(Debug)]
 pub(super) struct Own {
     pub(super) window: Window,
     last_sent: Time,
-    /// A typical pause between two multicasts of a steady sender, who needs no announcements.
+    /// The moving average of the time between multicasts. A steady sender needs no announcements.
     pause: Duration,
     announcing: Announcing,
-    /// The last sequence number that members are asked to confirm. Views are acknowledged to GMS.
+    /// The last sequence number that members are asked to confirm. It excludes GMS messages,
+    /// because views are acknowledged to GMS.
     to_confirm: i64,
-    /// So much is not stable that the layers above were told to stop.
+    /// Whether the layers above have been notified that unstable messages fill the window.
     full: bool,
 }
 
@@ -41,9 +43,9 @@ pub(super) struct Own {
 enum Announcing {
     /// Nothing to announce.
     Quiet,
-    /// We are sending; the timer looks whether that is over.
+    /// A burst is in progress, and the timer checks whether it has ended.
     Sending,
-    /// So many announcements are left.
+    /// The number of remaining announcements.
     Left(u32),
     /// The announcements are over, and these members have confirmed the last message.
     Confirming(BTreeSet<Uuid>),
@@ -63,7 +65,7 @@ impl Default for Own {
 }
 
 impl Own {
-    /// Notes the answer of `member` that it has delivered everything up to `last`.
+    /// Records that `member` has confirmed delivery up to `last`.
     pub(super) fn confirmed(&mut self, member: Uuid, last: i64) {
         if let Announcing::Confirming(confirmed) = &mut self.announcing
             && last == self.to_confirm
@@ -72,7 +74,7 @@ impl Own {
         }
     }
 
-    /// A multicast left; `None` stands for a row.
+    /// Records a sent multicast. `m` is `None` for a message run.
     pub(super) fn sent(&mut self, m: Option<&Message>, s: &MulticastSettings, cx: &mut Cx<'_>) {
         if m.is_none_or(|m| m.headers.get(ProtId::GMS).is_none()) {
             self.to_confirm = self.window.received();
@@ -87,7 +89,7 @@ impl Own {
         }
     }
 
-    /// When the burst counts as over.
+    /// Returns the time at which the current burst counts as finished.
     fn silent_at(&self, s: &MulticastSettings) -> Time {
         let pause = s.announce_delay.max(self.pause * 2).min(s.xmit_interval);
         self.last_sent + pause
@@ -95,8 +97,9 @@ impl Own {
 }
 
 impl ReliableMulticast {
-    /// How much more may be multicast before the own window is full.
-    pub(super) fn own_room(&self, group: &Group) -> Option<u64> {
+    /// Returns how many more bytes may be multicast before the send window is full, or `None` with
+    /// NAKACK4.
+    pub(super) fn own_capacity(&self, group: &Group) -> Option<u64> {
         match self.settings.purging {
             Purging::ByStability { own_limit: 0 } => Some(u64::MAX),
             Purging::ByStability { own_limit } => {
@@ -106,7 +109,11 @@ impl ReliableMulticast {
         }
     }
 
-    /// JGroups reports by payload alone: small messages would fill the window long before it does.
+    /// Returns the cost of the send window, in bytes.
+    ///
+    /// The minimum cost per message applies only if all members are rgroups members. JGroups
+    /// reports stability by payload volume alone, so small messages would fill the window long
+    /// before it reports.
     fn own_cost(&self, group: &Group) -> u64 {
         let window = &self.own.window;
         let least = match group.members().iter().all(|m| capabilities::is_rgroups(*m)) {
@@ -116,8 +123,8 @@ impl ReliableMulticast {
         window.bytes().max(least)
     }
 
-    /// Tells the layers above when the own window is full, and when it has room again. Only
-    /// stability empties it; where that is lost, senders must wait (BEHAVIOURS B01).
+    /// Notifies the layers above when the send window becomes full or has capacity again. Only
+    /// stability empties the window, so senders must wait if STABLE messages are lost.
     pub(super) fn watch_own_window(&mut self, cx: &mut Cx<'_>) {
         let limit = match self.settings.purging {
             Purging::ByStability { own_limit } if own_limit > 0 => own_limit,
@@ -132,7 +139,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// The announcement timer fired.
+    /// Handles the announcement timer.
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>) {
         let left = match self.own.announcing {
             Announcing::Quiet => return,
@@ -141,8 +148,9 @@ impl ReliableMulticast {
                 if cx.now < silent_at {
                     return cx.arm(ANNOUNCE, silent_at);
                 }
-                self.deliver_lost_copies(cx);
-                // Acknowledgements may be lost for as long as any are missing.
+                self.deliver_lost_loopback(cx);
+                // With NAKACK4, announcements continue while any acknowledgement is missing,
+                // because it may have been lost.
                 if self.acks.is_some() { u32::MAX } else { ANNOUNCEMENTS }
             }
             Announcing::Left(n) => n,
@@ -161,11 +169,11 @@ impl ReliableMulticast {
             0 => Announcing::Confirming(BTreeSet::new()),
             left => Announcing::Left(left),
         };
-        self.multicast_last_number(cx);
+        self.multicast_last_seqno(cx);
         cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
     }
 
-    /// Asks the members that have not confirmed the last multicast, until none is left.
+    /// Polls the members that have not confirmed the last multicast, until all have.
     fn confirm_tail(&mut self, cx: &mut Cx<'_>) {
         let Announcing::Confirming(confirmed) = &self.own.announcing else { return };
         let last = self.own.to_confirm;
@@ -173,25 +181,25 @@ impl ReliableMulticast {
         #[cfg(feature = "mutants")]
         let stable = stable || cx.mutant(crate::stack::mutants::Mutant::TailNotConfirmed);
         let lacks = |m: &Uuid| !stable && *m != cx.local() && !confirmed.contains(m);
-        let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) = cx
+        let (rgroups, jgroups): (Vec<Uuid>, Vec<Uuid>) = cx
             .group()
             .members()
             .iter()
             .copied()
             .filter(lacks)
             .partition(|m| capabilities::is_rgroups(*m));
-        if ours.is_empty() && foreign.is_empty() {
+        if rgroups.is_empty() && jgroups.is_empty() {
             self.own.announcing = Announcing::Quiet;
             return;
         }
-        ours.into_iter().for_each(|m| self.ask_whether_delivered(m, last, cx));
-        if !foreign.is_empty() {
-            self.multicast_last_number(cx);
+        rgroups.into_iter().for_each(|m| self.request_confirmation(m, last, cx));
+        if !jgroups.is_empty() {
+            self.multicast_last_seqno(cx);
         }
         cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
     }
 
-    fn multicast_last_number(&mut self, cx: &mut Cx<'_>) {
+    fn multicast_last_seqno(&mut self, cx: &mut Cx<'_>) {
         self.counters.announcements += 1;
         let header = Header::NakAck(NakAckHeader::HighestSeqno(self.own.window.received()));
         let m = wire::Message::multicast(Body::Empty)
@@ -202,11 +210,11 @@ impl ReliableMulticast {
         cx.send_down(m);
     }
 
-    /// Somebody owes us an answer, perhaps because the last messages and all announcements of them
-    /// were lost: the announcements begin again.
+    /// Restarts the announcements because a member's response is overdue. The last messages and all
+    /// their announcements may have been lost.
     pub(super) fn remind(&mut self, cx: &mut Cx<'_>) {
         let left = match self.own.announcing {
-            // A burst goes on and will be announced.
+            // The current burst will be announced when it ends.
             Announcing::Sending => return,
             Announcing::Quiet | Announcing::Confirming(_) => ANNOUNCEMENTS,
             Announcing::Left(n) => n.max(ANNOUNCEMENTS),
@@ -217,9 +225,9 @@ impl ReliableMulticast {
         }
     }
 
-    /// Our own copies that never came back (a fault below) are delivered from the window: a sender
-    /// must not miss its own messages.
-    pub(super) fn deliver_lost_copies(&mut self, cx: &mut Cx<'_>) {
+    /// Delivers from the send window the messages whose loopback was lost in a lower layer. A
+    /// sender must not miss its own messages.
+    pub(super) fn deliver_lost_loopback(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         while let Some(m) = self.own.window.release() {
             let mut batch = Batch::of(local, m.into());
@@ -229,7 +237,8 @@ impl ReliableMulticast {
         self.purge_own(cx);
     }
 
-    /// A member joined that has not acknowledged what was sent before: it is told about it.
+    /// Resumes the announcements after a view change, for a new member that has not acknowledged
+    /// the earlier messages.
     pub(super) fn announce_again(&mut self, cx: &mut Cx<'_>) {
         if self.own.announcing == Announcing::Quiet {
             self.own.announcing = Announcing::Left(u32::MAX);

@@ -1,4 +1,4 @@
-//! The configurations of reliable multicast, one per dialect, and what they come to.
+//! The NAKACK2 and NAKACK4 configurations, and the settings derived from either.
 
 use super::super::intake::Capacity;
 use super::super::window::Limits;
@@ -7,90 +7,100 @@ use crate::wire::ProtId;
 use core::time::Duration;
 
 crate::attributes! {
-    /// Reliable multicast, purged by STABLE (JGroups `NAKACK2`).
+    /// Reliable multicast that retains messages until STABLE reports them stable (JGroups
+    /// `NAKACK2`).
     pub struct Nakack2Config for "NAKACK2" {
-        /// How often missing messages are asked for again and the last number is announced again.
-        /// Default 1 s.
+        /// Interval at which missing messages are requested again and the last sequence number is
+        /// announced again. Default 1 s.
         xmit_interval: Duration = Duration::from_secs(1),
-        /// How long a message must be missing before it is asked for the first time, ahead of the
-        /// rounds. Grows by itself where messages arrive out of order, and falls to a fifth where they
-        /// are only lost. Not below what the network
-        /// reorders by; from xmit_interval on there are no early requests. Default 5 ms. Not in
-        /// JGroups.
+        /// How long a message must be missing before it is first requested, ahead of the periodic
+        /// requests. The delay grows automatically if messages are reordered, and drops to a fifth
+        /// if they are only lost. Do not set it below the network's reordering delay. A value of
+        /// xmit_interval or more disables early requests. Default 5 ms. Not in JGroups.
         gap_delay: Duration = Duration::from_millis(5),
-        /// How long after the last multicast of a burst its number is announced for the first time.
-        /// Default 20 ms. Not in JGroups, which announces in the next round.
+        /// Delay between the last multicast of a burst and the first announcement of its sequence
+        /// number. Default 20 ms. Not in JGroups, which announces at the next xmit_interval.
         announce_delay: Duration = Duration::from_millis(20),
-        /// Announce the last number of a burst at all. Default true.
+        /// Whether to announce the last sequence number of a burst, so that receivers detect the
+        /// loss of its last message. Default true.
         resend_last_seqno: bool = true,
-        /// Send missing messages again by multicast, for transports where that costs one packet.
-        /// Default true; the TCP presets set false.
+        /// Whether to retransmit by multicast, for transports on which a multicast is a single
+        /// packet. Default true; the TCP presets set false.
         use_mcast_xmit: bool = true,
-        /// Numbers that one request may span, as a bound of its size (8 per byte). Default 9,600,
-        /// which fits a packet of 1,400 bytes.
+        /// Maximum span of one retransmission request, in sequence numbers (8 per byte). Default
+        /// 9,600, which fits into a 1,400-byte packet.
         max_xmit_req_size: u32 = 9600,
-        /// Drop messages of others once they are delivered, instead of keeping them until stable
-        /// to serve them when their sender is gone. Default false (JGroups: true).
+        /// Whether to discard other members' messages on delivery. Otherwise they are retained
+        /// until stable, so that they can be retransmitted if their sender fails. Default false
+        /// (JGroups: true).
         discard_delivered_msgs: bool = false,
-        /// Bytes of delivered messages kept per sender; beyond it the oldest go. Not below twice
-        /// STABLE.max_bytes plus MFC.max_credits. Default 12 MB. Not in JGroups.
+        /// Maximum bytes of delivered messages retained per sender. Beyond it the oldest are
+        /// evicted. Do not set it below twice STABLE.max_bytes plus MFC.max_credits. Default 12 MB.
+        /// Not in JGroups.
         retain_limit: ByteSize = ByteSize(12_000_000),
-        /// Bytes of own multicasts that are not stable from which on no more are admitted, until
-        /// three quarters of it are left. 0, the default: three times STABLE.max_bytes plus twice
-        /// MFC.max_credits, put in when the stack is built; no limit where STABLE does not report
-        /// by volume. Not in JGroups.
+        /// Maximum bytes of this member's multicasts that are not yet stable. At the limit, new
+        /// multicasts wait until the total falls to three quarters of it. Default 0, which the
+        /// stack builder replaces with three times STABLE.max_bytes plus twice MFC.max_credits, or
+        /// with no limit if STABLE does not report by volume. Not in JGroups.
         own_limit: ByteSize = ByteSize(0),
-        /// Multicasts per sender that wait until the join is complete. Default 50.
+        /// Maximum number of multicasts per sender that are queued until the join is complete.
+        /// Default 50.
         become_server_queue_size: u32 = 50,
     }
 }
 
 crate::attributes! {
-    /// Reliable multicast, purged and slowed down by acknowledgements (JGroups `NAKACK4`).
+    /// Reliable multicast that uses acknowledgements for purging and backpressure (JGroups
+    /// `NAKACK4`).
     pub struct Nakack4Config for "NAKACK4" {
-        /// Own multicasts that not every member has acknowledged, above which senders wait. Members
-        /// acknowledge what their application has consumed. Messages, default 16,384 (6,000 in the
-        /// udp-new preset, 8,192 in tcp-new).
+        /// Maximum number of this member's multicasts that not all members have acknowledged.
+        /// Further sends wait. A member acknowledges a message once its application has consumed
+        /// it. Default 16,384 (6,000 in the udp-new preset, 8,192 in tcp-new).
         capacity: u32 = 16_384,
-        /// The same in bytes of payload, in groups without JGroups members, which acknowledge by
-        /// number alone. Default 16 MB. Not in JGroups.
+        /// Maximum payload bytes of unacknowledged multicasts. Applies only in groups without
+        /// JGroups members, which acknowledge by message count alone. Default 16 MB. Not in
+        /// JGroups.
         capacity_bytes: ByteSize = ByteSize(16_000_000),
-        /// After so many messages of a sender an acknowledgement is sent at once, else in the next
-        /// round. 0, the default: a quarter of `capacity`.
+        /// Number of messages from one sender after which an acknowledgement is sent immediately
+        /// instead of at the next xmit_interval. Default 0, which means a quarter of `capacity`.
         ack_threshold: u32 = 0,
-        /// Senders never wait; flow control above (MFC) must bound what they send. Default false.
+        /// If true, senders never wait for the window, and flow control (MFC) must limit them
+        /// instead. Default false.
         dynamic_buffers: bool = false,
-        /// How often missing messages are asked for again, acknowledgements are sent at the latest,
-        /// and the last number is announced while not everybody acknowledged it. Default 1 s.
+        /// Interval at which missing messages are requested again, pending acknowledgements are
+        /// sent, and the last sequence number is announced until all members have acknowledged it.
+        /// Default 1 s.
         xmit_interval: Duration = Duration::from_secs(1),
-        /// How long a message must be missing before it is asked for the first time, ahead of the
-        /// rounds; see the attribute of NAKACK2. Default 5 ms. Not in JGroups.
+        /// How long a message must be missing before it is first requested, ahead of the periodic
+        /// requests. See NAKACK2.gap_delay. Default 5 ms. Not in JGroups.
         gap_delay: Duration = Duration::from_millis(5),
-        /// How long after the last multicast of a burst its number is announced for the first time.
-        /// Default 20 ms. Not in JGroups, which announces in the next round.
+        /// Delay between the last multicast of a burst and the first announcement of its sequence
+        /// number. Default 20 ms. Not in JGroups, which announces at the next xmit_interval.
         announce_delay: Duration = Duration::from_millis(20),
-        /// Send missing messages again by multicast, for transports where that costs one packet.
-        /// Default true; the TCP presets set false.
+        /// Whether to retransmit by multicast, for transports on which a multicast is a single
+        /// packet. Default true; the TCP presets set false.
         use_mcast_xmit: bool = true,
-        /// Numbers that one request may span, as a bound of its size (8 per byte). Default 9,600,
-        /// which fits a packet of 1,400 bytes.
+        /// Maximum span of one retransmission request, in sequence numbers (8 per byte). Default
+        /// 9,600, which fits into a 1,400-byte packet.
         max_xmit_req_size: u32 = 9600,
-        /// Multicasts per sender that wait until the join is complete. Default 50.
+        /// Maximum number of multicasts per sender that are queued until the join is complete.
+        /// Default 50.
         become_server_queue_size: u32 = 50,
     }
 }
 
-/// What empties the windows.
+/// How windows are purged.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purging {
-    /// STABLE says what everybody has delivered. Above `own_limit` bytes (0: never) of own messages
-    /// that are not stable, no more are admitted.
+    /// STABLE reports which messages all members have delivered. New multicasts wait while this
+    /// member has `own_limit` bytes of unstable messages (0: no limit).
     ByStability { own_limit: u64 },
-    /// Every member acknowledges what it has consumed.
+    /// Every member acknowledges the messages it has consumed.
     ByAcknowledgement(Capacity),
 }
 
-/// A configuration, whichever dialect it came from.
+/// The settings of [`ReliableMulticast`](super::ReliableMulticast), converted from a
+/// [`Nakack2Config`] or a [`Nakack4Config`].
 #[derive(Clone, Copy, Debug)]
 pub struct MulticastSettings {
     pub(super) name: &'static str,
@@ -102,7 +112,7 @@ pub struct MulticastSettings {
     pub(super) announces: bool,
     pub(super) use_mcast_xmit: bool,
     pub(super) max_xmit_req_size: u32,
-    /// Of the windows of others.
+    /// The limits of the receive windows.
     pub(super) limits: Limits,
     pub(super) early_messages: usize,
 }
@@ -137,7 +147,8 @@ impl From<Nakack4Config> for MulticastSettings {
             xmit_interval: c.xmit_interval,
             gap_delay: c.gap_delay,
             announce_delay: c.announce_delay,
-            // Without it a lost last acknowledgement would stop the sender for good.
+            // Without announcements, the loss of the last acknowledgement would block the sender
+            // permanently.
             announces: true,
             use_mcast_xmit: c.use_mcast_xmit,
             max_xmit_req_size: c.max_xmit_req_size,

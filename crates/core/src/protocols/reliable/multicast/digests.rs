@@ -1,5 +1,8 @@
-//! Events from above: views and digests make and unmake windows, stability empties them. Our own
-//! window is never touched by a digest: nobody knows better than we what we sent.
+//! Handles events from the layers above. Views and digests create and remove windows, and stability
+//! purges them.
+//!
+//! A digest never moves the send window, because this member is the authority on the messages it
+//! has sent.
 
 use super::super::syncs::Arrivals;
 use super::super::window::Window;
@@ -13,7 +16,7 @@ use crate::{
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
-    pub(super) fn hear_from_above(&mut self, ev: &Event, cx: &mut Cx<'_>) {
+    pub(super) fn handle_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         match ev {
             Event::Membership(MembershipEvent::PendingView(v)) => self.add_members(v, cx),
             Event::Membership(MembershipEvent::View(v)) => self.install(v, cx),
@@ -22,7 +25,7 @@ impl ReliableMulticast {
             }
             Event::Flush(FlushEvent::Thaw) => self.thaw(cx),
             Event::Ack(AckEvent::Confirm(None)) => self.ask_to_confirm(cx),
-            Event::Flush(FlushEvent::ViewOvertaken) => self.repair.hurry(cx.now),
+            Event::Flush(FlushEvent::ViewOvertaken) => self.repair.expedite(cx.now),
             Event::Membership(MembershipEvent::BecomeServer) => self.become_server(cx),
             Event::Stability(StabilityEvent::SetDigest(d)) => {
                 for (m, pair) in d.iter() {
@@ -34,10 +37,10 @@ impl ReliableMulticast {
             Event::Stability(StabilityEvent::MergeDigest(d)) => {
                 self.merged_at.clear();
                 for (m, pair) in d.iter() {
-                    self.take_back(&[m], cx);
+                    self.restore_windows(&[m], cx);
                     let pair = self.repair.boundary_of(m, cx.group()).unwrap_or(pair);
                     self.merged_at.insert(m, pair.delivered);
-                    let pair = self.heard.resumed(m, pair);
+                    let pair = self.non_members.resumed(m, pair);
                     let behind = |s: &Sender| pair.delivered.wrapping_sub(s.window.delivered()) > 0;
                     if self.senders.get(&m).is_none_or(behind) {
                         self.set_window(m, pair, cx);
@@ -49,46 +52,48 @@ impl ReliableMulticast {
                     self.set_window(m, pair, cx);
                 }
             }
-            Event::Stability(StabilityEvent::SentSoFar(d)) => {
+            Event::Stability(StabilityEvent::HighestSent(d)) => {
                 for (m, pair) in d.iter() {
                     // A flush raises this event too, and can name a member that is being removed.
                     if !self.repair.is_pending(cx.group()) {
-                        self.take_back(&[m], cx);
+                        self.restore_windows(&[m], cx);
                     }
                     let Some(sender) = self.senders.get_mut(&m) else { continue };
                     sender.window.note_highest(pair.received, cx.now);
                     self.schedule.watch(&sender.window.gaps, cx);
                 }
             }
-            // It is the stability of one subgroup. The others may start at the merge digest, below it.
+            // This stability covers only one subgroup. The others may start at the merge digest,
+            // which can be lower.
             Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {}
             Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
             Event::Stability(StabilityEvent::Stable(_)) => {}
             Event::Ack(AckEvent::Unacknowledged(_)) => self.remind(cx),
             Event::Ack(AckEvent::RepeatSync { id, to }) => self.repeat(*id, to, cx),
-            other => self.hear_of_acks(other, cx),
+            other => self.handle_ack_event(other, cx),
         }
     }
 
-    /// A window for `m` that continues after `pair.delivered`; what is known to exist beyond is
-    /// missing.
+    /// Creates a window for `m` that continues after `pair.delivered`. Later messages that are
+    /// known to exist are marked as missing.
     fn set_window(&mut self, m: Uuid, pair: SeqnoPair, cx: &mut Cx<'_>) {
         if m == cx.local() {
             return;
         }
         let mut window = Window::new(pair.delivered, self.settings.limits);
         let intake = self.new_intake(pair.delivered);
-        let heard = self.heard.take(m).unwrap_or(pair.received);
+        let seen = self.non_members.take(m).unwrap_or(pair.received);
         let old = self.senders.remove(&m);
         let delivered = old.as_ref().map(|s| &s.window).or(self.repair.window(m));
-        let after = delivered.map(Window::delivered).max(self.heard.delivered_of(m)).unwrap_or(0);
+        let after =
+            delivered.map(Window::delivered).max(self.non_members.delivered_of(m)).unwrap_or(0);
         if after < pair.delivered {
             cx.raise(Dir::Up, StateEvent::Skipped { of: m, after, last: pair.delivered });
         }
         if let Some(old) = old {
             window.take_over(old.window, cx.now);
         }
-        window.note_highest(pair.received.max(heard), cx.now);
+        window.note_highest(pair.received.max(seen), cx.now);
         self.schedule.watch(&window.gaps, cx);
         let arrivals = Arrivals::default();
         let start = pair.delivered;
@@ -106,7 +111,8 @@ impl ReliableMulticast {
         }
     }
 
-    /// Joiners start at 0: their first multicast has number 1.
+    /// Creates windows for new members. They start at 0, because a member's first multicast has
+    /// sequence number 1.
     fn add_members(&mut self, v: &View, cx: &mut Cx<'_>) {
         for m in v.members.iter() {
             if !self.senders.contains_key(m) {
@@ -116,11 +122,11 @@ impl ReliableMulticast {
     }
 
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
-        self.repair.void_kept_back(cx);
+        self.repair.void_held_back(cx);
         if let Some(acks) = &mut self.acks {
             acks.backlog.queued_mut(None).for_each(|msg| void_if_relieved(msg, cx));
         }
-        self.take_back(&v.members, cx);
+        self.restore_windows(&v.members, cx);
         self.add_members(v, cx);
         let leavers = self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));
         let leavers: Vec<_> = leavers.collect();
@@ -129,7 +135,7 @@ impl ReliableMulticast {
                 cx.raise(Dir::Up, StateEvent::Skipped { of, after, last });
             }
         }
-        self.heard.left(leavers.into_iter().map(|(m, s)| (*m, s.window.delivered())));
+        self.non_members.left(leavers.into_iter().map(|(m, s)| (*m, s.window.delivered())));
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
@@ -143,7 +149,7 @@ impl ReliableMulticast {
         self.expect_acks(v, cx);
     }
 
-    /// Sends the first fragments of unfinished messages again, ahead of the remaining ones.
+    /// Resends the first fragments of unfinished messages, ahead of the remaining ones.
     fn repeat_unfinished(&mut self, cx: &mut Cx<'_>) {
         let fragments = self.unfinished.repeat(cx);
         if let Some(acks) = &mut self.acks {
@@ -155,7 +161,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// The join is complete: what came early is received now, through the usual path.
+    /// Completes the join and passes the queued multicasts through the normal receive path.
     fn become_server(&mut self, cx: &mut Cx<'_>) {
         if let Phase::Joining(early) = core::mem::replace(&mut self.phase, Phase::Serving) {
             for mut batch in early.into_batches() {
@@ -165,8 +171,10 @@ impl ReliableMulticast {
         }
     }
 
-    /// Everybody has what the digest says: nobody will ask for it again. What somebody had received
-    /// a round ago and we have not yet, we ask for; a round late, because it may be on its way.
+    /// Purges the messages that `d` reports as stable.
+    ///
+    /// Also marks as missing the messages that another member had received at the previous
+    /// stability. The delay of one round avoids requesting messages that are still in flight.
     fn purge(&mut self, d: &Digest, cx: &mut Cx<'_>) {
         let local = cx.local();
         self.repair_stable();
@@ -197,7 +205,7 @@ impl ReliableMulticast {
         self.watch_own_window(cx);
     }
 
-    /// The marks of all windows, members first and in view order.
+    /// Returns the digest of all windows, with the members first and in view order.
     pub(super) fn digest(&self, group: &Group) -> Digest {
         let known = |m: &Uuid| Some((*m, self.pair(*m, group)?));
         let members = group.members();
@@ -210,7 +218,7 @@ impl ReliableMulticast {
         d
     }
 
-    /// The marks of one window.
+    /// Returns a digest that contains only the window of `m`.
     pub(super) fn digest_of(&self, m: Uuid, group: &Group) -> Digest {
         self.pair(m, group).map(|p| (m, p)).into_iter().collect()
     }

@@ -1,5 +1,8 @@
-//! Multicasts that come too early: before our join is complete they wait; of senders that are not
-//! members yet only the highest number is remembered, so that it can be asked for once they are.
+//! Multicasts that arrive too early.
+//!
+//! Multicasts that arrive before the local join is complete are queued. For senders that are not
+//! members yet, only the highest sequence number is recorded, so that their messages can be
+//! requested once they join.
 
 use super::super::payload_arena::PayloadArena;
 use crate::wire::header::NakAckHeader;
@@ -8,12 +11,12 @@ use crate::{Batch, Cx, DropReason, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-/// Messages of all senders that wait.
-const MOST: usize = 1000;
-/// Payload bytes that wait.
-const MOST_BYTES: usize = 8_000_000;
+/// Maximum number of queued messages from all senders.
+const MAX_MESSAGES: usize = 1000;
+/// Maximum queued payload, in bytes.
+const MAX_BYTES: usize = 8_000_000;
 
-/// What waits for the end of the join.
+/// The multicasts that are queued until the join is complete.
 #[derive(Debug, Default)]
 pub(super) struct Early {
     batches: Vec<Batch>,
@@ -23,76 +26,79 @@ pub(super) struct Early {
 }
 
 impl Early {
-    /// Takes the numbered messages of `batch`. Beyond a limit they are dropped: they will be asked
-    /// for, as their numbers are announced.
-    pub(super) fn set_aside(
+    /// Moves the reliable multicasts of `batch` into the queue. Messages beyond a limit are
+    /// dropped, and are requested later when their sequence numbers are announced.
+    pub(super) fn buffer_early(
         &mut self,
         batch: &mut Batch,
         id: ProtId,
-        most: usize,
-        parking: &mut PayloadArena,
+        max_per_sender: usize,
+        arena: &mut PayloadArena,
         cx: &mut Cx<'_>,
     ) {
         let src = batch.src;
         let mut kept = batch.like();
-        let mine = self.per_sender.get(&src).copied().unwrap_or_default();
+        let queued = self.per_sender.get(&src).copied().unwrap_or_default();
         batch.retain(|m| {
             if m.headers.get(id).is_none() {
                 return true;
             }
-            let full = mine + kept.len() >= most || self.messages + kept.len() >= MOST;
+            let full =
+                queued + kept.len() >= max_per_sender || self.messages + kept.len() >= MAX_MESSAGES;
             let bytes = m.length();
-            if full || self.bytes + bytes > MOST_BYTES {
+            if full || self.bytes + bytes > MAX_BYTES {
                 cx.drop_from_peer(DropReason::OverLimit, Some(src));
             } else {
                 self.bytes += bytes;
-                parking.park(m);
+                arena.detach(m);
                 kept.push(core::mem::take(m));
             }
             false
         });
         if !kept.is_empty() {
             self.messages += kept.len();
-            self.per_sender.insert(src, mine + kept.len());
+            self.per_sender.insert(src, queued + kept.len());
             self.batches.push(kept);
         }
     }
 
-    /// What waited, in order of arrival.
+    /// Returns the queued batches in order of arrival.
     pub(super) fn into_batches(self) -> Vec<Batch> {
         self.batches
     }
 }
 
-/// Highest numbers of senders that are not members: what was dropped of them. Bounded; the numbers
-/// of former members count for nothing, since a new life starts at 1.
+/// A bounded record of senders that are not members.
+///
+/// It holds the highest sequence number dropped from each. Messages from former members are not
+/// recorded, because a new incarnation starts at 1.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct NonMembers {
     highest: BTreeMap<Uuid, i64>,
-    /// Who has left, the latest last, and up to where it was delivered.
+    /// Former members and their delivered marks, oldest first.
     former: VecDeque<(Uuid, i64)>,
 }
 
-const MOST_STRANGERS: usize = 64;
+const MAX_NON_MEMBERS: usize = 64;
 
-impl Heard {
-    /// A message of a sender without window was dropped.
+impl NonMembers {
+    /// Records a dropped message from a sender without a window.
     pub(super) fn note(&mut self, from: Uuid, header: &NakAckHeader) {
         let (NakAckHeader::Msg(n) | NakAckHeader::HighestSeqno(n)) = header else { return };
         let known = self.highest.contains_key(&from);
-        if self.delivered_of(from).is_some() || (!known && self.highest.len() >= MOST_STRANGERS) {
+        if self.delivered_of(from).is_some() || (!known && self.highest.len() >= MAX_NON_MEMBERS) {
             return;
         }
         let highest = self.highest.entry(from).or_insert(*n);
         *highest = (*highest).max(*n);
     }
 
-    /// The highest number heard of `member` before it became one.
+    /// Removes and returns the highest sequence number seen from `member` before it joined.
     pub(super) fn take(&mut self, member: Uuid) -> Option<i64> {
         self.highest.remove(&member)
     }
 
-    /// Whether a multicast of this non-member has arrived.
+    /// Returns whether a multicast from this non-member has arrived.
     pub(super) fn has_multicast(&self, sender: Uuid) -> bool {
         self.highest.contains_key(&sender)
     }
@@ -101,13 +107,14 @@ impl Heard {
         self.former().find(|(m, _)| *m == former).map(|(_, delivered)| delivered)
     }
 
-    /// Who has left, the latest first, and up to where it was delivered.
+    /// Returns the former members and their delivered marks, most recent first.
     pub(super) fn former(&self) -> impl Iterator<Item = (Uuid, i64)> {
         self.former.iter().rev().copied()
     }
 
-    /// Where the window of a member that a merge brings back goes on. The digest may have been taken
-    /// before the member was excluded here: what was delivered in between does not come again.
+    /// Returns where the window of a member that a merge brings back resumes. The digest may
+    /// predate the member's exclusion here, and messages delivered since then must not be delivered
+    /// again.
     pub(super) fn resumed(&self, m: Uuid, digest: SeqnoPair) -> SeqnoPair {
         match self.delivered_of(m).filter(|n| n.wrapping_sub(digest.delivered) > 0) {
             Some(delivered) => SeqnoPair { delivered, received: digest.received.max(delivered) },
@@ -115,13 +122,13 @@ impl Heard {
         }
     }
 
-    /// A view was installed without these, which were delivered so far.
+    /// Records the members that a new view removed, with their delivered marks.
     pub(super) fn left(&mut self, leavers: impl Iterator<Item = (Uuid, i64)>) {
         self.highest.clear();
         for (m, delivered) in leavers {
             let delivered = self.delivered_of(m).map_or(delivered, |known| known.max(delivered));
             self.former.retain(|(other, _)| *other != m);
-            if self.former.len() >= MOST_STRANGERS {
+            if self.former.len() >= MAX_NON_MEMBERS {
                 self.former.pop_front();
             }
             self.former.push_back((m, delivered));

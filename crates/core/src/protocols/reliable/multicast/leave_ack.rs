@@ -1,6 +1,8 @@
-//! Before it leaves, a member asks the others whether they have delivered its last multicast
-//! (decision 048). With total order that may be in the sequencer's stream. The question is repeated
-//! until it is answered. JGroups members cannot be asked.
+//! Delivery confirmation for a leaving member (decision 048).
+//!
+//! Before it leaves, a member asks the others to confirm that they have delivered its last
+//! multicast. With total order, that multicast may be in the sequencer's stream. The request is
+//! repeated until it gets a response. JGroups members do not support it.
 
 use super::ReliableMulticast;
 use crate::stack::query::Outstanding;
@@ -11,9 +13,9 @@ use crate::{Cx, DropReason, Group, Message, Query, Uuid, wire};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// The payloads, under `HIGHEST_SEQNO` in a unicast (docs/reference/wire-extensions.md).
-const QUESTION: &[u8] = b"RGH?";
-const ANSWER: &[u8] = b"RGH!";
+/// Payload prefixes for unicasts with a `HIGHEST_SEQNO` header (docs/reference/wire-extensions.md).
+const REQUEST: &[u8] = b"RGH?";
+const RESPONSE: &[u8] = b"RGH!";
 const PURGED: &[u8] = b"RGH<";
 
 /// The unconfirmed streams: this member's own (`None`) and the sequencer's.
@@ -29,14 +31,14 @@ struct Unconfirmed {
 
 impl ReliableMulticast {
     pub(super) fn ask_to_confirm(&mut self, cx: &mut Cx<'_>) {
-        let mut farewell = self.farewell.take().unwrap_or_else(|| self.unconfirmed_streams(cx));
+        let mut leave_ack = self.leave_ack.take().unwrap_or_else(|| self.unconfirmed_streams(cx));
         // The removal of a sequencer settles the end of its stream, or raises an event.
-        farewell.0.retain(|stream, _| stream.is_none_or(|m| cx.is_member(m)));
-        for (stream, Unconfirmed { last, awaited }) in &mut farewell.0 {
+        leave_ack.0.retain(|stream, _| stream.is_none_or(|m| cx.is_member(m)));
+        for (stream, Unconfirmed { last, awaited }) in &mut leave_ack.0 {
             awaited.retain(|m| cx.is_member(*m));
-            awaited.iter().for_each(|m| self.say(*m, QUESTION, *stream, *last, cx));
+            awaited.iter().for_each(|m| self.send_control(*m, REQUEST, *stream, *last, cx));
         }
-        self.farewell = Some(farewell);
+        self.leave_ack = Some(leave_ack);
     }
 
     fn unconfirmed_streams(&self, cx: &Cx<'_>) -> LeaveAck {
@@ -61,24 +63,30 @@ impl ReliableMulticast {
         LeaveAck(streams)
     }
 
-    pub(super) fn hear_farewell(&mut self, from: Uuid, last: i64, m: &Message, cx: &mut Cx<'_>) {
+    pub(super) fn handle_confirmation(
+        &mut self,
+        from: Uuid,
+        last: i64,
+        m: &Message,
+        cx: &mut Cx<'_>,
+    ) {
         match parse(m) {
-            Some((QUESTION, stream)) if stream.is_none() || cx.is_member(from) => {
+            Some((REQUEST, stream)) if stream.is_none() || cx.is_member(from) => {
                 match self.senders.get_mut(&stream.unwrap_or(from)).map(|s| &mut s.window) {
                     Some(window) if window.delivered().wrapping_sub(last) < 0 => {
                         window.note_highest(last, cx.now);
                         self.schedule.watch(&window.gaps, cx);
                     }
-                    Some(_) => self.say(from, ANSWER, stream, last, cx),
+                    Some(_) => self.send_control(from, RESPONSE, stream, last, cx),
                     None => cx.drop_from_peer(DropReason::Stale, Some(from)),
                 }
             }
-            Some((QUESTION, _)) => cx.drop_from_peer(DropReason::Stale, Some(from)),
-            Some((ANSWER, stream)) => {
+            Some((REQUEST, _)) => cx.drop_from_peer(DropReason::Stale, Some(from)),
+            Some((RESPONSE, stream)) => {
                 if stream.is_none() && cx.is_member(from) {
                     self.own.confirmed(from, last);
                 }
-                let asked = self.farewell.as_mut().and_then(|f| f.0.get_mut(&stream));
+                let asked = self.leave_ack.as_mut().and_then(|f| f.0.get_mut(&stream));
                 if let Some(asked) = asked.filter(|asked| asked.last == last) {
                     asked.awaited.remove(&from);
                 }
@@ -88,36 +96,45 @@ impl ReliableMulticast {
         }
     }
 
-    /// Asks `member` to answer if it has delivered our multicasts up to `last`, and to request the
-    /// missing ones otherwise.
-    pub(super) fn ask_whether_delivered(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
-        self.say(member, QUESTION, None, last, cx);
+    /// Asks `member` to respond if it has delivered this member's multicasts up to `last`, and to
+    /// request the missing ones otherwise.
+    pub(super) fn request_confirmation(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
+        self.send_control(member, REQUEST, None, last, cx);
     }
 
-    /// Tells `member` that our multicasts up to `last` are purged. They were sent before our view
-    /// contained it, or it would have had to acknowledge them.
+    /// Notifies `member` that this member's multicasts up to `last` are purged. They were sent
+    /// before the local view contained `member`, which would otherwise have had to acknowledge
+    /// them.
     pub(super) fn report_purged(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
-        self.say(member, PURGED, None, last, cx);
+        self.send_control(member, PURGED, None, last, cx);
     }
 
-    fn say(&self, to: Uuid, what: &[u8], stream: Option<Uuid>, last: i64, cx: &mut Cx<'_>) {
+    fn send_control(
+        &self,
+        to: Uuid,
+        kind: &[u8],
+        stream: Option<Uuid>,
+        last: i64,
+        cx: &mut Cx<'_>,
+    ) {
         cx.send_down(
-            wire::Message::unicast(to, Body::bytes(payload(what, stream)))
+            wire::Message::unicast(to, Body::bytes(payload(kind, stream)))
                 .with_flags(Flags::OOB | Flags::NO_FC | Flags::NO_RELIABILITY)
                 .with_header(self.settings.id, Header::NakAck(NakAckHeader::HighestSeqno(last))),
         );
     }
 
     pub(super) fn unconfirmed(&self) -> Option<Outstanding> {
-        let awaited = || self.farewell.iter().flat_map(|f| f.0.values()).flat_map(|s| &s.awaited);
+        let awaited = || self.leave_ack.iter().flat_map(|f| f.0.values()).flat_map(|s| &s.awaited);
         let by: BTreeSet<Uuid> = awaited().copied().collect();
         (!by.is_empty())
             .then(|| Outstanding { count: awaited().count() as u64, by: Vec::from_iter(by) })
     }
 
-    /// What waits for room in the window, or for a view and with that for the coordinator.
+    /// Summarizes the multicasts that wait for window capacity or for a view. The latter are
+    /// reported as blocked by the coordinator.
     pub(super) fn unsent(&self, group: &Group) -> Option<Outstanding> {
-        match self.repair.kept_back().len() as u64 {
+        match self.repair.held_back().len() as u64 {
             0 => self.acks.as_ref()?.unsent(&self.own.window, group.local),
             count => {
                 Some(Outstanding { count, by: group.members().iter().copied().take(1).collect() })
@@ -133,7 +150,7 @@ fn payload(kind: &[u8], stream: Option<Uuid>) -> Vec<u8> {
 /// The inverse of [`payload`].
 fn parse(m: &Message) -> Option<(&[u8], Option<Uuid>)> {
     let bytes = m.body.as_bytes()?;
-    let (kind, rest) = bytes.split_at_checked(QUESTION.len())?;
+    let (kind, rest) = bytes.split_at_checked(REQUEST.len())?;
     match rest.len() {
         0 => Some((kind, None)),
         16 => Some((kind, Some(Uuid::from_bytes(bytes.slice(kind.len()..)).ok()?))),
@@ -145,14 +162,14 @@ fn parse(m: &Message) -> Option<(&[u8], Option<Uuid>)> {
 mod tests {
     use super::*;
 
-    /// The vector of docs/reference/wire-extensions.md.
+    /// Uses the test vector from docs/reference/wire-extensions.md.
     #[test]
-    fn a_question_about_the_sequencer_matches_the_documented_bytes() {
+    fn sequencer_confirmation_matches_documented_bytes() {
         let stream = Some(Uuid::new(1, 2));
         let bytes = [&b"RGH?"[..], &2u64.to_be_bytes(), &1u64.to_be_bytes()].concat();
-        assert_eq!(payload(QUESTION, stream), bytes);
+        assert_eq!(payload(REQUEST, stream), bytes);
         let message = |b: &[u8]| Message::from(wire::Message::multicast(Body::bytes(b.to_vec())));
-        assert_eq!(parse(&message(&bytes)), Some((QUESTION, stream)));
+        assert_eq!(parse(&message(&bytes)), Some((REQUEST, stream)));
         assert_eq!(parse(&message(&bytes[..19])), None);
         assert_eq!(parse(&message(&[0x52, 0x47, 0x48, 0x3c])), Some((PURGED, None)));
     }

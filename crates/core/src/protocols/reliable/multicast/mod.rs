@@ -1,12 +1,15 @@
-//! Reliable multicast. Every multicast gets the next number of its sender; receivers ask for what is
-//! missing. Two dialects differ in what empties the windows: with NAKACK2 everybody keeps what was
-//! delivered until STABLE says that all have it; with NAKACK4 only the sender keeps it, until every
-//! member has acknowledged it, and waits when it has too much of that ([`acks`]).
+//! Reliable multicast (JGroups `NAKACK2` and `NAKACK4`).
 //!
-//! Our own copies come back through the transport and are delivered by number like everybody's. A
-//! message is numbered when it passes here going down: nothing below may refuse it. Multicasts of
-//! members without a window are dropped (counted), those that arrive before the join is complete
-//! wait, up to a limit.
+//! Every multicast gets its sender's next sequence number, and receivers request the retransmission
+//! of missing messages. The two protocols differ in how windows are purged. With NAKACK2, all
+//! members retain delivered messages until STABLE reports them stable. With NAKACK4, only the
+//! sender retains a message, until every member has acknowledged it, and the sender blocks when its
+//! window is full ([`acks`]).
+//!
+//! A member's own multicasts loop back through the transport and are delivered in sequence like all
+//! others. A message gets its sequence number on its way down through this layer, so no layer below
+//! may refuse it. Multicasts from senders without a window are dropped and counted. Multicasts that
+//! arrive before the join is complete are queued, up to a limit.
 
 mod acks;
 mod announce;
@@ -16,8 +19,8 @@ mod early;
 mod leave_ack;
 mod receive;
 pub(super) mod repair;
+mod responder;
 mod runs;
-mod serve;
 mod sync;
 
 pub use config::{MulticastSettings, Nakack2Config, Nakack4Config};
@@ -26,7 +29,7 @@ use super::backlog::REPORT;
 use super::intake::Intake;
 use super::payload_arena::PayloadArena;
 use super::retransmit;
-use super::retransmit::{EARLY, Schedule, Served, TICK};
+use super::retransmit::{EARLY, RetransmitBudget, Schedule, TICK};
 use super::syncs::{Arrivals, OwnSyncs};
 use super::unfinished::Unfinished;
 use super::window::Window;
@@ -42,60 +45,61 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use announce::{ANNOUNCE, Own};
 use config::Purging;
-use early::{Early, Heard};
+use early::{Early, NonMembers};
 use leave_ack::LeaveAck;
 use repair::{REPAIR, Repair};
-use serve::Resent;
+use responder::Resent;
 
-/// The layer.
+/// The reliable multicast layer (JGroups `NAKACK2` or `NAKACK4`).
 #[derive(Debug)]
 pub struct ReliableMulticast {
     settings: MulticastSettings,
     own: Own,
-    /// Our own messages that wait for acknowledgements.
+    /// This member's unacknowledged synchronous sends.
     syncs: OwnSyncs,
     unfinished: Unfinished,
-    /// Acknowledgements, in the dialect that has them.
+    /// The acknowledgement state (NAKACK4 only).
     acks: Option<Acks>,
     senders: BTreeMap<Uuid, Sender>,
     phase: Phase,
-    heard: Heard,
-    /// Per sender, the highest number that anybody had at the last stability.
+    non_members: NonMembers,
+    /// Per sender, the highest sequence number that any member had received at the last stability.
     stable_received: BTreeMap<Uuid, i64>,
-    /// Where the installed view, if it is a merge, resumed the streams of the other subgroups.
+    /// If the installed view is a merge, the sequence numbers after which the streams of the other
+    /// subgroups resumed.
     merged_at: BTreeMap<Uuid, i64>,
     resent: Resent,
-    served: Served,
+    budget: RetransmitBudget,
     repair: Repair,
-    farewell: Option<LeaveAck>,
-    parking: PayloadArena,
+    leave_ack: Option<LeaveAck>,
+    arena: PayloadArena,
     schedule: Schedule,
     requests: retransmit::Counters,
     counters: Counters,
 }
 
-/// Whether multicasts of others are delivered.
+/// Whether multicasts from other members are delivered.
 #[derive(Debug)]
 enum Phase {
-    /// The join is not complete: they wait.
+    /// The join is not complete, so multicasts are queued.
     Joining(Early),
-    /// They are.
+    /// The join is complete, and multicasts are delivered.
     Serving,
 }
 
-/// Another member, as a source of multicasts.
+/// The receive state for the multicasts of one other member.
 #[derive(Clone, Debug)]
 struct Sender {
     window: Window,
     /// The window began after this sequence number. Earlier messages may have been skipped.
     start: i64,
-    /// What is acknowledged of it, in the dialect that does that.
+    /// The acknowledgement state (NAKACK4 only).
     intake: Intake,
-    /// Synchronous messages of it of which not every fragment is here.
+    /// Partly received synchronous messages.
     arrivals: Arrivals,
-    /// Rounds of requests in a row that nothing came back for.
+    /// Number of consecutive request rounds without a response.
     unanswered: u32,
-    /// Messages went before they were stable, and that was said.
+    /// Whether the eviction of unstable messages has been reported.
     evicting: bool,
 }
 
@@ -111,7 +115,7 @@ struct Counters {
 }
 
 impl ReliableMulticast {
-    /// The layer with this configuration.
+    /// Creates the layer from a [`Nakack2Config`] or a [`Nakack4Config`].
     #[must_use]
     pub fn new(config: impl Into<MulticastSettings>) -> Self {
         Self::with(config.into())
@@ -130,21 +134,22 @@ impl ReliableMulticast {
             unfinished: Unfinished::default(),
             senders: BTreeMap::new(),
             phase: Phase::Joining(Early::default()),
-            heard: Heard::default(),
+            non_members: NonMembers::default(),
             stable_received: BTreeMap::new(),
             merged_at: BTreeMap::new(),
             resent: Resent::default(),
-            served: Served::default(),
+            budget: RetransmitBudget::default(),
             repair: Repair::default(),
-            farewell: None,
-            parking: PayloadArena::default(),
+            leave_ack: None,
+            arena: PayloadArena::default(),
             requests: retransmit::Counters::default(),
             counters: Counters::default(),
             settings,
         }
     }
 
-    /// Nothing of a former life may survive: peers would wait for numbers that are gone.
+    /// Discards all state of the previous incarnation. Otherwise peers would wait for messages that
+    /// no longer exist.
     fn reset(&mut self, cx: &mut Cx<'_>) {
         self.schedule.reset(cx);
         cx.disarm(ANNOUNCE);
@@ -153,7 +158,7 @@ impl ReliableMulticast {
         *self = Self::with(self.settings);
     }
 
-    /// Gives a multicast its number and keeps a copy.
+    /// Assigns the next sequence number to a multicast and retains a copy.
     fn number(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
         let id = self.settings.id;
         self.unfinished.note(msg, cx.local());
@@ -162,7 +167,7 @@ impl ReliableMulticast {
         });
         self.syncs.note(&msg.wire, seqno);
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
-            // No copy will come back: it counts as delivered here and now.
+            // There will be no loopback, so the message counts as delivered now.
             self.own.window.mark_delivered(seqno);
             cx.raise(Dir::Up, Event::skipped(cx.local(), seqno));
         }
@@ -174,7 +179,8 @@ impl ReliableMulticast {
         self.own.sent(Some(msg), &self.settings, cx);
     }
 
-    /// Asks for what `which` finds missing, sender by sender.
+    /// Sends the retransmission requests that are due, either early ones or those of the periodic
+    /// round.
     fn request_missing(&mut self, cx: &mut Cx<'_>, early: bool) {
         let others_keep = self.acks.is_none();
         let mut requests = Vec::new();
@@ -183,9 +189,9 @@ impl ReliableMulticast {
             if lists.is_empty() {
                 continue;
             }
-            let whom = sender.whom_to_ask(*member, early, others_keep, cx);
+            let target = sender.request_target(*member, early, others_keep, cx);
             let delivered = sender.window.delivered();
-            requests.extend(lists.into_iter().map(|l| (whom, *member, delivered, l)));
+            requests.extend(lists.into_iter().map(|l| (target, *member, delivered, l)));
         }
         for (from, of, delivered, list) in requests {
             let window = (WindowKind::Multicast, delivered);
@@ -199,9 +205,16 @@ impl ReliableMulticast {
 }
 
 impl Sender {
-    /// The sender itself; when it did not answer two rounds, every other time somebody else, who
-    /// may have kept the message.
-    fn whom_to_ask(&mut self, of: Uuid, early: bool, others_keep: bool, cx: &mut Cx<'_>) -> Uuid {
+    /// Chooses the member to send a retransmission request to. This is normally the sender `of`.
+    /// After two rounds without a response, every other round picks a random member, which may have
+    /// retained the message.
+    fn request_target(
+        &mut self,
+        of: Uuid,
+        early: bool,
+        others_keep: bool,
+        cx: &mut Cx<'_>,
+    ) -> Uuid {
         if early {
             return of;
         }
@@ -223,7 +236,7 @@ impl Protocol for ReliableMulticast {
             id: Some(self.settings.id),
             interests: Interests {
                 down: Traffic::Multicast,
-                // Tail repair travels under it.
+                // Tail repair messages use the STABLE header.
                 up_with: Some(ProtId::STABLE),
                 events: true,
                 consumed: self.acks.is_some(),
@@ -253,7 +266,7 @@ impl Protocol for ReliableMulticast {
         if msg.has(Flags::NO_RELIABILITY) {
             return Flow::Pass;
         }
-        if self.admit(msg, cx) == Flow::Stop || self.repair.keeps_back(msg, cx) {
+        if self.admit(msg, cx) == Flow::Stop || self.repair.holds_back(msg, cx) {
             return Flow::Stop;
         }
         self.number(msg, cx);
@@ -270,24 +283,24 @@ impl Protocol for ReliableMulticast {
         } else if batch.src == cx.local() {
             self.receive_own(batch, cx);
         } else if let Phase::Joining(early) = &mut self.phase {
-            let (id, most) = (self.settings.id, self.settings.early_messages);
-            early.set_aside(batch, id, most, &mut self.parking, cx);
+            let (id, limit) = (self.settings.id, self.settings.early_messages);
+            early.buffer_early(batch, id, limit, &mut self.arena, cx);
         } else {
             self.receive(batch, cx);
         }
     }
 
-    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.number_run(row, cx)
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.number_run(run, cx)
     }
 
-    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.receive_run(row, cx)
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.receive_run(run, cx)
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if dir == Dir::Down {
-            self.hear_from_above(ev, cx);
+            self.handle_event(ev, cx);
         }
         Flow::Pass
     }
@@ -309,8 +322,8 @@ impl Protocol for ReliableMulticast {
         }
     }
 
-    fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        self.consumed(what, cx);
+    fn on_consumed(&mut self, receipts: &Consumed, cx: &mut Cx<'_>) {
+        self.consumed(receipts, cx);
     }
 
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
@@ -331,17 +344,19 @@ impl Protocol for ReliableMulticast {
             Query::MergeBoundary(of, reply) => {
                 self.merged_at.get(of).copied().and_then(|value| reply.send(value))
             }
-            Query::FormerMembers(reply) => reply.send(self.heard.former().collect()),
-            Query::MulticastsWait(reply) => reply.send(self.repair.is_shut()),
+            Query::FormerMembers(reply) => reply.send(self.non_members.former().collect()),
+            Query::MulticastsBlocked(reply) => reply.send(self.repair.is_gate_closed()),
             Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
             Query::Queued(filter, reply) if filter.dest.is_none() => {
-                let waiting_for_room = self.acks.iter().flat_map(Acks::queued);
-                filter.answer(reply, self.repair.kept_back().iter().chain(waiting_for_room))
+                let backlogged = self.acks.iter().flat_map(Acks::queued);
+                filter.answer(reply, self.repair.held_back().iter().chain(backlogged))
             }
             Query::Unconfirmed(reply) => self.unconfirmed().and_then(|value| reply.send(value)),
-            Query::OwnRoom(reply) => self.own_room(group).and_then(|value| reply.send(value)),
+            Query::SendWindowCapacity(reply) => {
+                self.own_capacity(group).and_then(|value| reply.send(value))
+            }
             Query::SendCapacity { dest: None, bytes, reply, .. } => {
-                self.room(*bytes as u64, group.local).and_then(|value| reply.send(value))
+                self.send_capacity(*bytes as u64, group.local).and_then(|value| reply.send(value))
             }
             Query::Windows(reply) => {
                 let gauge = |m: &Uuid, w: &Window| w.gauge(*m, WindowKind::Multicast);
@@ -381,7 +396,7 @@ impl Protocol for ReliableMulticast {
         out("tail_messages_fetched", r.counters.fetched);
         out("tail_messages_pushed", r.counters.pushed);
         out("tails_unknown", r.counters.unknown);
-        out("multicasts_waiting_for_view", r.kept_back().len() as u64);
+        out("multicasts_waiting_for_view", r.held_back().len() as u64);
         out("bytes_kept_of_former_members", r.held().0);
         out("messages_kept_of_former_members", r.held().1);
     }

@@ -1,14 +1,14 @@
-//! Arriving multicasts: into the sender's window, and up in order. Both a lone message and a whole
-//! batch take this path.
+//! The receive path: inserts multicasts into the sender's window and delivers them in order. Single
+//! messages and batches both take this path.
 
 use super::super::syncs;
-use super::super::window::Taken;
+use super::super::window::Acceptance;
 use super::{Phase, ReliableMulticast};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Flags, Header, ProtId};
 use crate::{AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Trace};
 
-/// What our header of a message says, if it has one.
+/// Returns the NAKACK header of protocol `id`, if `m` has one.
 pub(super) fn header(m: &Message, id: ProtId) -> Option<&NakAckHeader> {
     match m.headers.get(id)? {
         Header::NakAck(h) => Some(h),
@@ -17,7 +17,7 @@ pub(super) fn header(m: &Message, id: ProtId) -> Option<&NakAckHeader> {
 }
 
 impl ReliableMulticast {
-    /// Multicasts of another member. What stays in the batch is delivered by the caller.
+    /// Receives multicasts from another member. The caller delivers the messages left in `batch`.
     pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, id) = (batch.src, self.settings.id);
         let Some(sender) = self.senders.get_mut(&src) else {
@@ -25,42 +25,44 @@ impl ReliableMulticast {
         };
         let window = &mut sender.window;
         let arrivals = &mut sender.arrivals;
-        let parking = &mut self.parking;
+        let arena = &mut self.arena;
         let received = &mut self.counters.received;
         let mut awaited = false;
-        // What the others have when the view is installed is not known yet.
-        let shut = self.repair.is_shut();
+        // During a synchronous view change, the messages to deliver before the view are not known
+        // yet.
+        let gate_closed = self.repair.is_gate_closed();
         #[cfg(feature = "mutants")]
-        let shut = shut && !cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView);
+        let gate_closed =
+            gate_closed && !cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView);
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::Msg(n)) => {
                 let mark = syncs::mark(m);
-                let taken = match shut {
-                    true => window.hold_arrival(*n, m, cx.now, parking),
-                    false => window.take_in(*n, m, cx.now, parking),
+                let taken = match gate_closed {
+                    true => window.hold_arrival(*n, m, cx.now, arena),
+                    false => window.accept(*n, m, cx.now, arena),
                 };
-                if let (Some(mark), Taken::Deliver | Taken::Held) = (mark, taken) {
+                if let (Some(mark), Acceptance::Deliver | Acceptance::Held) = (mark, taken) {
                     awaited = true;
                     if let Some(id) = arrivals.note(mark) {
                         cx.raise(Dir::Up, AckEvent::SyncArrived { from: src, id });
                     }
                 }
                 match taken {
-                    Taken::Deliver => {
+                    Acceptance::Deliver => {
                         *received += 1;
                         true
                     }
-                    Taken::Held => false,
-                    Taken::Refused(why) => {
-                        cx.drop_from_peer(why, Some(src));
+                    Acceptance::Held => false,
+                    Acceptance::Refused(reason) => {
+                        cx.drop_from_peer(reason, Some(src));
                         false
                     }
                 }
             }
             Some(NakAckHeader::HighestSeqno(n)) => {
                 window.note_highest(*n, cx.now);
-                sender.intake.owe();
+                sender.intake.repeat_ack();
                 false
             }
             Some(NakAckHeader::XmitRsp(_) | NakAckHeader::XmitReq(_) | NakAckHeader::Ack(_)) => {
@@ -69,7 +71,7 @@ impl ReliableMulticast {
             }
         });
         let mut released = Batch::new(src, true, false);
-        while let Some(m) = if shut { None } else { window.release() } {
+        while let Some(m) = if gate_closed { None } else { window.release() } {
             *received += 1;
             let to = if batch.oob { &mut released } else { &mut *batch };
             to.push(m.into());
@@ -82,23 +84,23 @@ impl ReliableMulticast {
             cx.notify_app(AppEvent::UnstableEvicted { of: src });
         }
         if awaited {
-            sender.window.gaps.hurry();
+            sender.window.gaps.expedite();
         }
         self.schedule.watch(&sender.window.gaps, cx);
         self.count_and_acknowledge(src, [batch, &mut released], cx);
         cx.deliver_up(released);
-        if shut {
+        if gate_closed {
             self.complete(cx);
         }
     }
 
-    /// A sender without window: not a member, or not yet.
+    /// Drops multicasts from a sender without a window, which is not a member or not yet one.
     fn drop_foreign(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, id) = (batch.src, self.settings.id);
         let before = batch.len();
         batch.retain(|m| {
             let Some(header) = header(m, id) else { return true };
-            self.heard.note(src, header);
+            self.non_members.note(src, header);
             self.counters.from_non_members += 1;
             cx.drop_from_peer(DropReason::NotAMember, Some(src));
             false
@@ -108,7 +110,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// Our own copies, back from the transport: they are in the window already.
+    /// Receives this member's loopback multicasts, which are already in the send window.
     pub(super) fn receive_own(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let window = &mut self.own.window;
         let (src, id) = (batch.src, self.settings.id);
@@ -150,8 +152,8 @@ impl ReliableMulticast {
         cx.deliver_up(released);
     }
 
-    /// Unicasts with our header: requests, and messages that are sent again to us alone. Those are
-    /// multicasts: they leave the unicast they came in.
+    /// Handles unicasts with this layer's header: requests, acknowledgements and retransmissions.
+    /// Retransmitted messages are converted back into multicasts.
     pub(super) fn receive_unicasts(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         self.receive_repair(batch, cx);
         let (src, id) = (batch.src, self.settings.id);
@@ -159,12 +161,12 @@ impl ReliableMulticast {
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::HighestSeqno(n)) => {
-                self.hear_farewell(src, *n, m, cx);
+                self.handle_confirmation(src, *n, m, cx);
                 false
             }
             Some(NakAckHeader::XmitReq(of)) => {
                 let of = of.as_ref().and_then(crate::wire::Address::uuid);
-                self.serve(src, of, m, cx);
+                self.handle_xmit_request(src, of, m, cx);
                 false
             }
             Some(NakAckHeader::XmitRsp(n)) => {

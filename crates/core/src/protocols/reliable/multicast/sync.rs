@@ -1,5 +1,5 @@
-//! Synchronous sends among multicasts: one that is not acknowledged goes out again to those who have
-//! not.
+//! Support for synchronous multicasts, which are retransmitted to the members that have not
+//! acknowledged them.
 
 use super::ReliableMulticast;
 use crate::wire::header::NakAckHeader;
@@ -8,9 +8,11 @@ use crate::{AckEvent, Cx, Dir, Message, Uuid};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
-    /// Our message of this id has not been acknowledged by these: it is sent to each of them again.
-    /// Of a message that was cut, the first and the last fragment: with these the receiver sees what
-    /// it misses, and asks. What everybody has delivered is gone from the window and not repeated.
+    /// Retransmits the synchronous message `id` to each member in `to`.
+    ///
+    /// For a fragmented message only the first and last fragments are sent, which lets the receiver
+    /// detect and request the rest. Messages that all members have delivered are already purged and
+    /// are skipped.
     pub(super) fn repeat(&mut self, id: i16, to: &[Uuid], cx: &mut Cx<'_>) {
         let Some(numbers) = self.syncs.numbers(id) else { return };
         let mut list = Vec::from([numbers.first, numbers.last]);
@@ -19,7 +21,7 @@ impl ReliableMulticast {
         for member in to.iter().filter(|m| self.senders.contains_key(m)) {
             for seqno in &list {
                 let Some(kept) = self.own.window.get(*seqno) else { continue };
-                if !self.served.admits(kept.length(), cx.now) {
+                if !self.budget.admits(kept.length(), cx.now) {
                     return;
                 }
                 let mut copy = Message::from(kept);
@@ -34,7 +36,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// Everybody has delivered our multicasts up to `seqno`.
+    /// Notifies RSVP of the synchronous sends up to `seqno`, which all members have delivered.
     pub(super) fn cover(&mut self, seqno: i64, cx: &mut Cx<'_>) {
         for id in self.syncs.covered(seqno) {
             cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: None });

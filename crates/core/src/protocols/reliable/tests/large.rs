@@ -1,5 +1,5 @@
-//! Large messages over NAKACK4: they pass a window that is smaller than they are, whole or not at
-//! all, and a slow consumer is not sent the next ones (S0-1, S0-16).
+//! Large messages over NAKACK4. A message larger than the window is sent completely or not at all,
+//! and a slow consumer blocks the following ones (S0-1, S0-16).
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::frag::{Frag2, Frag2Config};
@@ -53,22 +53,22 @@ fn send(s: &mut Solo, op: u64, fragments: usize, try_only: bool) {
     s.stack.submit(s.now, Command::Send(send));
 }
 
-/// What the application of `s` was told since the last call: lengths of messages, what is owed for
-/// them, and how calls ended.
+/// The application events of a member: delivered message lengths, their receipts, and operation
+/// results.
 #[derive(Default)]
-struct Told {
+struct Events {
     lengths: Vec<usize>,
-    owed: Vec<Consumed>,
+    receipts: Vec<Consumed>,
     resolved: Vec<(OpId, OpResult)>,
 }
 
-fn told(s: &mut Solo) -> Told {
-    let mut all = Told::default();
-    for ev in s.told() {
+fn drain_events(s: &mut Solo) -> Events {
+    let mut all = Events::default();
+    for ev in s.app_events() {
         match ev {
             AppEvent::Deliver(MessageBatch::List(d)) => {
                 all.lengths.extend(d.messages.iter().map(|m| m.length()));
-                all.owed.extend(d.consumed());
+                all.receipts.extend(d.consumed());
             }
             AppEvent::Resolved { op, result } => all.resolved.push((op, result)),
             _ => {}
@@ -77,8 +77,8 @@ fn told(s: &mut Solo) -> Told {
     all
 }
 
-fn consume(s: &mut Solo, owed: Vec<Consumed>) {
-    s.stack.submit(s.now, Command::Consumed(owed));
+fn consume(s: &mut Solo, receipts: Vec<Consumed>) {
+    s.stack.submit(s.now, Command::Consumed(receipts));
 }
 
 fn own_window(s: &Solo) -> WindowGauge {
@@ -92,38 +92,38 @@ fn a_message_larger_than_the_window_arrives_whole() {
     let mut g = group();
     send(&mut g[0], 1, 100, false);
     pass_time(&mut g, SECOND * 40, |_, _, _| false);
-    let (sender, receiver) = (told(&mut g[0]), told(&mut g[1]));
+    let (sender, receiver) = (drain_events(&mut g[0]), drain_events(&mut g[1]));
     assert_eq!(sender.resolved, [(OpId(1), OpResult::Sent)]);
     assert_eq!((sender.lengths, receiver.lengths), ([10_000].into(), [10_000].into()));
-    consume(&mut g[0], sender.owed);
-    consume(&mut g[1], receiver.owed);
+    consume(&mut g[0], sender.receipts);
+    consume(&mut g[1], receiver.receipts);
     pass_time(&mut g, SECOND * 3, |_, _, _| false);
     assert_eq!(own_window(&g[0]).messages, 0);
 }
 
 #[test]
-fn a_consumer_that_stops_is_sent_one_large_message_and_one_window() {
+fn stalled_consumer_gets_one_large_message_and_one_window() {
     let mut g = group();
     for op in 1..=4 {
         send(&mut g[0], op, 20, false);
     }
     pass_time(&mut g, SECOND * 40, |_, _, _| false);
-    // The sender's application takes its own copies, so that only the receiver holds it up.
-    let sender = told(&mut g[0]);
-    consume(&mut g[0], sender.owed);
+    // The sender consumes its loopback messages, so that only the receiver blocks it.
+    let sender = drain_events(&mut g[0]);
+    consume(&mut g[0], sender.receipts);
     pass_time(&mut g, SECOND * 40, |_, _, _| false);
-    let receiver = told(&mut g[1]);
+    let receiver = drain_events(&mut g[1]);
     assert_eq!(receiver.lengths, [2_000]);
     let sent = own_window(&g[0]).received;
     assert!(sent <= 20 + i64::from(CAPACITY), "{sent} fragments");
-    let (mut owed, mut lengths) = (receiver.owed, receiver.lengths);
+    let (mut receipts, mut lengths) = (receiver.receipts, receiver.lengths);
     for _ in 0..10 {
-        consume(&mut g[1], owed);
+        consume(&mut g[1], receipts);
         pass_time(&mut g, SECOND * 20, |_, _, _| false);
-        let sender = told(&mut g[0]);
-        consume(&mut g[0], sender.owed);
-        let receiver = told(&mut g[1]);
-        owed = receiver.owed;
+        let sender = drain_events(&mut g[0]);
+        consume(&mut g[0], sender.receipts);
+        let receiver = drain_events(&mut g[1]);
+        receipts = receiver.receipts;
         lengths.extend(receiver.lengths);
     }
     assert_eq!(lengths, [2_000; 4]);
@@ -131,13 +131,13 @@ fn a_consumer_that_stops_is_sent_one_large_message_and_one_window() {
 }
 
 #[test]
-fn a_message_that_must_not_wait_is_refused_whole() {
+fn nonblocking_send_refuses_all_fragments() {
     let mut g = group();
     send(&mut g[0], 1, CAPACITY as usize, true);
     send(&mut g[0], 2, 5, true);
     let sent = own_window(&g[0]).received;
-    assert_eq!(sent, i64::from(CAPACITY), "nothing of the second");
-    let resolved = told(&mut g[0]).resolved;
+    assert_eq!(sent, i64::from(CAPACITY), "no fragment of the second message is sent");
+    let resolved = drain_events(&mut g[0]).resolved;
     assert_eq!(resolved[0], (OpId(1), OpResult::Sent));
     let refused = |r: &OpResult| matches!(r, OpResult::Refused(SendRefusal::WouldBlock { by }) if by.contains(&id(2)));
     assert!(refused(&resolved[1].1), "{resolved:?}");
@@ -145,7 +145,7 @@ fn a_message_that_must_not_wait_is_refused_whole() {
 }
 
 #[test]
-fn a_large_message_that_waits_is_withdrawn_whole_and_one_that_began_is_not() {
+fn large_message_is_withdrawn_only_before_it_starts() {
     let mut g = group();
     send(&mut g[0], 1, 2 * CAPACITY as usize, false);
     send(&mut g[0], 2, 5, false);
@@ -153,7 +153,7 @@ fn a_large_message_that_waits_is_withdrawn_whole_and_one_that_began_is_not() {
         let now = g[0].now;
         g[0].stack.submit(now, Command::Cancel(OpId(op)));
     }
-    let resolved = told(&mut g[0]).resolved;
+    let resolved = drain_events(&mut g[0]).resolved;
     let withdrawn = OpResult::Refused(SendRefusal::Withdrawn);
     assert_eq!(resolved, [(OpId(1), OpResult::Sent), (OpId(2), withdrawn)]);
     pass_time(&mut g, SECOND * 10, |_, _, _| false);

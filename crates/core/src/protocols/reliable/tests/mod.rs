@@ -1,6 +1,8 @@
-//! The reliable layers and STABLE together on a bad network, from seeds: whatever is lost, doubled
-//! or late, every message is delivered exactly once, ordered ones in order, nothing is purged that
-//! somebody has not delivered, and at the end nothing is kept and nothing travels.
+//! Seeded tests of the reliable layers and STABLE on a faulty network.
+//!
+//! Despite loss, duplication and delay, every message is delivered exactly once, and regular
+//! messages in order. No message is purged before all members have delivered it, and all windows
+//! are empty at the end.
 
 mod large;
 
@@ -23,28 +25,30 @@ use alloc::vec::Vec;
 const MEMBERS: [u64; 4] = [1, 2, 3, 4];
 const MS: Duration = Duration::from_millis(1);
 
-/// How bad the network is.
+/// The fault rates and maximum delay of the network.
 #[derive(Clone, Copy)]
-struct Weather {
+struct Network {
     loss: f64,
-    doubling: f64,
-    longest: Duration,
+    duplication: f64,
+    max_delay: Duration,
 }
 
-const STORM: Weather = Weather { loss: 0.2, doubling: 0.1, longest: Duration::from_millis(40) };
-const CALM: Weather = Weather { loss: 0.0, doubling: 0.0, longest: Duration::from_millis(2) };
+const LOSSY: Network =
+    Network { loss: 0.2, duplication: 0.1, max_delay: Duration::from_millis(40) };
+const LOSSLESS: Network =
+    Network { loss: 0.0, duplication: 0.0, max_delay: Duration::from_millis(2) };
 
 struct World {
     members: Vec<Solo>,
-    flying: BTreeMap<(Time, u64), (u64, usize, wire::Message)>,
-    launched: u64,
+    in_flight: BTreeMap<(Time, u64), (u64, usize, wire::Message)>,
+    transmitted: u64,
     rng: Rng,
-    /// What each member is to get: by receiver, sender and kind of destination.
-    owed: BTreeMap<(u64, u64, bool), Vec<String>>,
+    /// The expected deliveries by receiver, sender and whether they are multicasts.
+    expected: BTreeMap<(u64, u64, bool), Vec<String>>,
     got: BTreeMap<(u64, u64, bool), Vec<String>>,
-    /// Delivered to each member and not consumed.
+    /// The receipts of each member's delivered but unconsumed messages.
     unread: Vec<Vec<Consumed>>,
-    /// Receivers keep what they delivered, for others.
+    /// Whether receivers retain delivered messages for retransmission.
     others_keep: bool,
 }
 
@@ -63,7 +67,7 @@ fn until_stable(udp: bool) -> Layers {
     ]
 }
 
-/// Multicasts in a window.
+/// The NAKACK4 window capacity, in messages.
 const CAPACITY: u32 = 20;
 
 fn until_acknowledged(udp: bool) -> Layers {
@@ -91,26 +95,26 @@ impl World {
         };
         World {
             members: MEMBERS.iter().map(member).collect(),
-            flying: BTreeMap::new(),
-            launched: 0,
+            in_flight: BTreeMap::new(),
+            transmitted: 0,
             rng: Rng::new(seed),
-            owed: BTreeMap::new(),
+            expected: BTreeMap::new(),
             got: BTreeMap::new(),
             unread: MEMBERS.iter().map(|_| Vec::new()).collect(),
             others_keep,
         }
     }
 
-    /// The application of each member takes what it was given, or leaves it for later.
-    fn consume(&mut self, appetite: f64) {
+    /// Lets each member consume its delivered messages with the given probability.
+    fn consume(&mut self, probability: f64) {
         for (m, unread) in self.members.iter_mut().zip(&mut self.unread) {
-            if self.rng.chance(appetite) {
+            if self.rng.chance(probability) {
                 m.stack.submit(m.now, Command::Consumed(core::mem::take(unread)));
             }
         }
     }
 
-    fn send_something(&mut self, n: u32) {
+    fn send_random(&mut self, n: u32) {
         let from = *self.rng.pick(&MEMBERS).expect("there are members");
         let to = self.rng.chance(0.3).then(|| *self.rng.pick(&MEMBERS).expect("as above"));
         let oob = self.rng.chance(0.2);
@@ -128,25 +132,25 @@ impl World {
         for receiver in MEMBERS.into_iter().filter(|r| to.is_none_or(|t| t == *r)) {
             if Some(receiver) != skip {
                 let key = (receiver, from, to.is_none());
-                self.owed.entry(key).or_default().push(text.clone());
+                self.expected.entry(key).or_default().push(text.clone());
             }
         }
         self.members[from as usize - 1].send(m, None);
     }
 
-    /// Lets `d` pass, a millisecond at a time.
-    fn pass(&mut self, d: Duration, w: Weather) {
+    /// Advances time by `d` in steps of one millisecond.
+    fn pass(&mut self, d: Duration, w: Network) {
         for _ in 0..d.as_millis() {
             for i in 0..self.members.len() {
                 self.members[i].run(MS);
-                self.launch(i, w);
+                self.transmit(i, w);
             }
-            self.land();
+            self.deliver_due();
             self.collect();
         }
     }
 
-    fn launch(&mut self, i: usize, w: Weather) {
+    fn transmit(&mut self, i: usize, w: Network) {
         let now = self.members[i].now;
         let from = MEMBERS[i];
         for m in self.members[i].sent() {
@@ -156,21 +160,21 @@ impl World {
                     continue;
                 }
                 let copies = u32::from(!self.rng.chance(w.loss));
-                let copies = copies + u32::from(self.rng.chance(w.doubling));
+                let copies = copies + u32::from(self.rng.chance(w.duplication));
                 for _ in 0..copies {
-                    self.launched += 1;
-                    let at = now + self.rng.duration(Duration::ZERO, w.longest);
-                    self.flying.insert((at, self.launched), (from, to, m.clone()));
+                    self.transmitted += 1;
+                    let at = now + self.rng.duration(Duration::ZERO, w.max_delay);
+                    self.in_flight.insert((at, self.transmitted), (from, to, m.clone()));
                 }
             }
         }
     }
 
-    fn land(&mut self) {
+    fn deliver_due(&mut self) {
         let now = self.members[0].now;
-        while let Some(next) = self.flying.first_entry().filter(|e| e.key().0 <= now) {
+        while let Some(next) = self.in_flight.first_entry().filter(|e| e.key().0 <= now) {
             let (from, to, m) = next.remove();
-            // A multicast that somebody repeats for its author does not come back to the author.
+            // A multicast that another member retransmits is not delivered to its original sender.
             if m.src != Some(id(MEMBERS[to]).into()) {
                 self.members[to].arrive(from, m);
             }
@@ -179,7 +183,7 @@ impl World {
 
     fn collect(&mut self) {
         for ((m, unread), me) in self.members.iter_mut().zip(&mut self.unread).zip(MEMBERS) {
-            for ev in m.told() {
+            for ev in m.app_events() {
                 let AppEvent::Deliver(MessageBatch::List(d)) = ev else { continue };
                 unread.extend(d.consumed());
                 let from = MEMBERS.into_iter().find(|x| id(*x) == d.from).expect("a member");
@@ -194,15 +198,16 @@ impl World {
 
     fn windows(&self, i: usize) -> BTreeMap<Uuid, WindowGauge> {
         let Some(all) = self.members[i].stack.ask_all(|reply| Query::Windows(reply)).pop() else {
-            panic!("reliable multicast answers last");
+            panic!("reliable multicast replies last");
         };
         all.into_iter().map(|w| (w.peer, w)).collect()
     }
 
-    /// Somebody who purged what somebody else has not delivered.
+    /// Returns the sender and low mark of a window that purged a message before all members
+    /// delivered it.
     fn purged_too_early(&self) -> Option<(Uuid, i64)> {
         let all: Vec<_> = (0..self.members.len()).map(|i| self.windows(i)).collect();
-        // Receivers that keep nothing for others drop what they have delivered themselves.
+        // Receivers that retain nothing purge messages as soon as they deliver them.
         let kept = |i: usize, g: &WindowGauge| self.others_keep || g.peer == id(MEMBERS[i]);
         let lows = all
             .iter()
@@ -222,34 +227,34 @@ impl World {
     }
 
     fn check_deliveries(&self) {
-        for (key, owed) in &self.owed {
+        for (key, expected) in &self.expected {
             let got = self.got.get(key).cloned().unwrap_or_default();
             let sorted = |list: &[String]| -> Vec<String> {
                 let set: BTreeSet<&String> = list.iter().collect();
                 assert_eq!(set.len(), list.len(), "{key:?}: delivered twice");
                 set.into_iter().cloned().collect()
             };
-            assert_eq!(sorted(&got), sorted(owed), "{key:?}");
+            assert_eq!(sorted(&got), sorted(expected), "{key:?}");
             let ordered = |list: &[String]| -> Vec<String> {
                 list.iter().filter(|t| t.ends_with("ordered")).cloned().collect()
             };
-            assert_eq!(ordered(&got), ordered(owed), "{key:?}: order");
+            assert_eq!(ordered(&got), ordered(expected), "{key:?}: order");
         }
     }
 }
 
 #[test]
-fn every_message_is_delivered_once_and_in_order_and_nothing_is_kept() {
+fn nakack2_delivers_once_in_order_and_purges() {
     for seed in 0..6 {
         let mut w = World::new(seed, seed % 2 == 0);
         for n in 0..300 {
             for k in 0..w.rng.below(4) as u32 {
-                w.send_something(n * 10 + k);
+                w.send_random(n * 10 + k);
             }
-            w.pass(MS * 5, STORM);
+            w.pass(MS * 5, LOSSY);
             assert_eq!(w.purged_too_early(), None, "seed {seed}");
         }
-        w.pass(Duration::from_secs(12), CALM);
+        w.pass(Duration::from_secs(12), LOSSLESS);
         w.check_deliveries();
         assert_eq!(w.purged_too_early(), None, "seed {seed}");
         w.check_nothing_is_kept();
@@ -257,14 +262,14 @@ fn every_message_is_delivered_once_and_in_order_and_nothing_is_kept() {
 }
 
 #[test]
-fn with_windows_too_and_with_consumers_that_are_slow() {
+fn nakack4_delivers_once_in_order_to_slow_consumers() {
     for seed in 0..6 {
         let mut w = World::over(seed, false, || until_acknowledged(seed % 2 == 0));
         for n in 0..200 {
             for k in 0..w.rng.below(4) as u32 {
-                w.send_something(n * 10 + k);
+                w.send_random(n * 10 + k);
             }
-            w.pass(MS * 5, STORM);
+            w.pass(MS * 5, LOSSY);
             w.consume(0.05);
             assert_eq!(w.purged_too_early(), None, "seed {seed}");
             for (i, m) in MEMBERS.iter().enumerate() {
@@ -273,7 +278,7 @@ fn with_windows_too_and_with_consumers_that_are_slow() {
             }
         }
         for _ in 0..120 {
-            w.pass(MS * 100, CALM);
+            w.pass(MS * 100, LOSSLESS);
             w.consume(1.0);
         }
         w.check_deliveries();
@@ -284,31 +289,31 @@ fn with_windows_too_and_with_consumers_that_are_slow() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_window_that_is_purged_too_early_is_noticed() {
+fn premature_purge_is_detected() {
     let mut w = World::new(1, false);
     for m in &mut w.members {
         m.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
     }
     let noticed = (0..10_000).any(|n| {
-        w.send_something(n);
-        w.pass(MS * 2, STORM);
+        w.send_random(n);
+        w.pass(MS * 2, LOSSY);
         w.purged_too_early().is_some()
     });
     assert!(noticed);
 }
 
-/// Sends `n` multicasts and unicasts each, and returns how many messages were sent again.
-fn retransmissions(n: u32, udp: bool, weather: Weather) -> u64 {
+/// Sends `n` multicasts and `n` unicasts, and returns the number of retransmissions.
+fn retransmissions(n: u32, udp: bool, network: Network) -> u64 {
     let mut w = World::new(5, udp);
     for i in 0..n {
         let body = || Body::bytes(format!("{i} ordered").into_bytes());
         w.members[0].send(wire::Message::multicast(body()), None);
         w.members[1].send(wire::Message::unicast(id(3), body()), None);
         if i % 4 == 0 {
-            w.pass(MS, weather);
+            w.pass(MS, network);
         }
     }
-    w.pass(Duration::from_secs(8), weather);
+    w.pass(Duration::from_secs(8), network);
     let mut count = 0;
     for m in &w.members {
         m.stack.inspect(&mut |_, name, value| {
@@ -322,21 +327,21 @@ fn retransmissions(n: u32, udp: bool, weather: Weather) -> u64 {
 }
 
 #[test]
-fn retransmissions_are_in_proportion_to_the_loss() {
-    let weather = Weather { loss: 0.1, doubling: 0.0, longest: MS * 3 };
+fn retransmissions_are_proportional_to_loss() {
+    let network = Network { loss: 0.1, duplication: 0.0, max_delay: MS * 3 };
     for udp in [true, false] {
         let (n, receivers) = (2000, 4);
-        let again = retransmissions(n, udp, weather);
+        let resent = retransmissions(n, udp, network);
         let limit = 0.301 * f64::from(n * receivers);
-        assert!((again as f64) < limit, "{again} of {n} messages to {receivers}");
+        assert!((resent as f64) < limit, "{resent} of {n} messages to {receivers}");
     }
 }
 
 #[test]
 fn without_loss_reordering_causes_almost_no_retransmissions() {
-    let weather = Weather { loss: 0.0, doubling: 0.0, longest: MS * 20 };
+    let network = Network { loss: 0.0, duplication: 0.0, max_delay: MS * 20 };
     for udp in [true, false] {
-        let again = retransmissions(4000, udp, weather);
-        assert!(again <= 16, "{again} of 4000 messages to 4: at most one in a thousand");
+        let resent = retransmissions(4000, udp, network);
+        assert!(resent <= 16, "{resent} of 4000 messages to 4: at most one in a thousand");
     }
 }

@@ -1,6 +1,8 @@
-//! UNICAST4's bounds: a sender waits when too much is not acknowledged, and what is acknowledged is
-//! what the application has consumed. Messages to ourselves have no window; they are bounded by what
-//! of them is not consumed.
+//! UNICAST4 backpressure. Receivers acknowledge the messages they have consumed, and a sender
+//! blocks when its window is full.
+//!
+//! Messages that a member sends to itself have no window. They are limited by the number and size
+//! of those not yet consumed.
 
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
@@ -13,14 +15,14 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// What bounds all connections of one member.
+/// The backpressure state shared by all connections of a member.
 #[derive(Debug)]
 pub(super) struct Bounds {
     capacity: Capacity,
     pub(super) backlog: Backlog,
-    /// Our own messages to ourselves.
+    /// The consumption of the messages that this member sends to itself.
     own: Intake,
-    /// No flow control above sees to consumption.
+    /// Whether this layer tracks consumption, because there is no flow control layer above.
     counts_consumption: bool,
     last_epoch: u32,
 }
@@ -41,8 +43,8 @@ impl Bounds {
             cx.ask_above(|reply| Query::Credits(Pool::Unicast, reply)).is_none();
     }
 
-    /// The account of messages of `src`. Those of strangers wait below the application, within a
-    /// limit of their own.
+    /// Returns the pool that messages from `src` are charged to. Messages from non-members have
+    /// none: they are held below the application, under a separate limit.
     fn pool(&self, src: Uuid, cx: &Cx<'_>) -> Option<Pool> {
         (self.counts_consumption && cx.is_member(src)).then_some(Pool::Unicast)
     }
@@ -52,7 +54,7 @@ impl Bounds {
         self.last_epoch
     }
 
-    /// The messages to `peer` that wait for room in its window.
+    /// Returns the messages to `peer` that wait for window capacity.
     pub(super) fn queued(&self, peer: Uuid) -> impl Iterator<Item = &Message> {
         self.backlog.queued(Some(peer))
     }
@@ -63,16 +65,16 @@ impl Bounds {
     }
 }
 
-/// How often a JGroups sender may send a message that there is no room for.
-const ALIVE: Duration = Duration::from_secs(5);
+/// Interval at which a blocked JGroups sender is granted one more message.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Who limits messages to `peer`: nobody but it.
-fn only(peer: Option<Uuid>) -> Vec<Uuid> {
+/// Returns the members that can block messages to `peer`, which is only `peer` itself.
+fn blockers(peer: Option<Uuid>) -> Vec<Uuid> {
     peer.into_iter().collect()
 }
 
 impl ReliableUnicast {
-    /// Messages and bytes that may still be sent to `peer` before something of it is acknowledged.
+    /// Returns how many messages and bytes may be sent to `peer` without a further acknowledgement.
     fn free(&self, bounds: &Bounds, peer: Uuid, group: &Group) -> (u64, u64) {
         if peer == group.local {
             return bounds.own.free(&bounds.capacity, group.calls_pending);
@@ -83,8 +85,8 @@ impl ReliableUnicast {
         }
     }
 
-    /// Whether a message may have a number now; else it waits, or is refused. Strangers, to which
-    /// only the membership speaks, are not bounded.
+    /// Passes `msg` if it may get a sequence number now, and otherwise queues or refuses it.
+    /// Messages to non-members, which only GMS sends, are not limited.
     pub(super) fn admit(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         let Some(bounds) = &self.bounds else { return Flow::Pass };
         let unacknowledged = self.sends.get(&peer).map_or(0, |c| in_window(&c.window));
@@ -92,14 +94,15 @@ impl ReliableUnicast {
             return Flow::Pass;
         }
         let (messages, bytes) = self.free(bounds, peer, cx.group());
-        let room = messages > 0 && msg.length() as u64 <= bytes;
+        let fits = messages > 0 && msg.length() as u64 <= bytes;
         let Some(bounds) = &mut self.bounds else { return Flow::Pass };
-        bounds.backlog.offer(Some(peer), msg, room, || only(Some(peer)), cx)
+        bounds.backlog.offer(Some(peer), msg, fits, || blockers(Some(peer)), cx)
     }
 
-    /// Sends what waits for `peer`, as far as there is room.
+    /// Sends the queued messages to `peer` that fit into its window.
     pub(super) fn pump(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        // What goes to ourselves is counted when it comes back.
+        // Messages to this member are counted only when they loop back, so track them here until
+        // then.
         let mut looping = (0, 0);
         loop {
             let Some(bounds) = &self.bounds else { return };
@@ -119,8 +122,9 @@ impl ReliableUnicast {
         }
     }
 
-    /// Whether `peer` waits for our application, and gives up when that takes long: JGroups removes
-    /// a connection on which it could send nothing for 20 s, and loses the message that waited.
+    /// Returns whether `peer` is a JGroups member that may time out waiting for the local
+    /// application. JGroups removes a connection that has been blocked for 20 s, and loses the
+    /// blocked message.
     pub(super) fn may_give_up(&self, peer: Uuid) -> bool {
         let waits = |c: &ReceiveConnection| c.intake.unconsumed() > 0;
         self.bounds.is_some()
@@ -128,14 +132,14 @@ impl ReliableUnicast {
             && self.receives.get(&peer).is_some_and(waits)
     }
 
-    /// Senders that may give up are allowed a message now and then.
+    /// Periodically grants one message to each JGroups sender that might otherwise time out.
     pub(super) fn keep_senders_alive(&mut self, cx: &mut Cx<'_>) {
         let Some(bounds) = &self.bounds else { return };
         for (peer, conn) in &mut self.receives {
             if capabilities::is_rgroups(*peer) || conn.intake.unconsumed() == 0 {
                 continue;
             }
-            if cx.now.since(conn.moved_at) >= ALIVE {
+            if cx.now.since(conn.moved_at) >= KEEP_ALIVE_INTERVAL {
                 conn.intake.grant_one(&bounds.capacity);
                 conn.moved_at = cx.now;
             }
@@ -143,12 +147,12 @@ impl ReliableUnicast {
         }
     }
 
-    /// The account of a new connection.
+    /// Creates the acknowledgement state for a new connection.
     pub(super) fn new_intake(&mut self, delivered: i64) -> Intake {
         Intake::new(self.bounds.as_mut().map_or(0, Bounds::next_epoch), delivered)
     }
 
-    /// Batches of another member go up.
+    /// Counts batches from `peer` that are about to be delivered.
     pub(super) fn count<const N: usize>(
         &mut self,
         peer: Uuid,
@@ -162,7 +166,7 @@ impl ReliableUnicast {
         }
     }
 
-    /// Our own messages to ourselves go up.
+    /// Counts a loopback batch that is about to be delivered.
     pub(super) fn count_own(&mut self, batch: &mut Batch, cx: &Cx<'_>) {
         if let Some(bounds) = &mut self.bounds {
             let pool = bounds.pool(batch.src, cx);
@@ -170,31 +174,31 @@ impl ReliableUnicast {
         }
     }
 
-    /// The application consumed something.
-    pub(super) fn consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        if what.pool != Pool::Unicast {
+    /// Records that the application consumed messages.
+    pub(super) fn consumed(&mut self, receipts: &Consumed, cx: &mut Cx<'_>) {
+        if receipts.pool != Pool::Unicast {
             return;
         }
         let Some(bounds) = &mut self.bounds else { return };
-        if what.from == cx.local() {
-            bounds.own.consumed(what);
-            self.pump(what.from, cx);
-        } else if let Some(conn) = self.receives.get_mut(&what.from) {
-            conn.intake.consumed(what);
-            self.acknowledge_if_due(what.from, cx);
+        if receipts.from == cx.local() {
+            bounds.own.consumed(receipts);
+            self.pump(receipts.from, cx);
+        } else if let Some(conn) = self.receives.get_mut(&receipts.from) {
+            conn.intake.consumed(receipts);
+            self.acknowledge_if_due(receipts.from, cx);
         }
     }
 
-    /// A view: nothing waits for a member that left, and what it sent is not counted any more, since
-    /// not all of it will reach the application.
+    /// Handles a new view. Refuses the queued messages to members that left, and stops counting
+    /// their unconsumed messages, because not all of those will reach the application.
     pub(super) fn bound_by(&mut self, v: &View, cx: &mut Cx<'_>) {
         let Some(bounds) = &mut self.bounds else { return };
         let gone =
             |dest: Option<Uuid>| dest.filter(|d| !v.contains(*d)).map(SendRefusal::NotMember);
         bounds.backlog.refuse(gone, cx);
-        let strangers: Vec<Uuid> =
+        let non_members: Vec<Uuid> =
             self.receives.keys().copied().filter(|m| !v.contains(*m)).collect();
-        for m in strangers {
+        for m in non_members {
             let Some(conn) = self.receives.get_mut(&m) else { continue };
             if conn.intake.unconsumed() > 0 {
                 conn.intake.renew(bounds.next_epoch());
@@ -203,8 +207,8 @@ impl ReliableUnicast {
         }
     }
 
-    /// Events from above that concern the bounds.
-    pub(super) fn hear_of_bounds(&mut self, ev: &Event, cx: &mut Cx<'_>) {
+    /// Handles the events from above that affect backpressure.
+    pub(super) fn handle_flow_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         let Some(bounds) = &mut self.bounds else { return };
         match ev {
             Event::Flow(FlowEvent::CallsPending(true)) => {
@@ -214,8 +218,8 @@ impl ReliableUnicast {
                 self.pump(cx.local(), cx);
             }
             Event::Flow(FlowEvent::Withdraw { op, cause }) => {
-                bounds.backlog.withdraw(*op, *cause, only, cx);
-                // The next in its line may be smaller.
+                bounds.backlog.withdraw(*op, *cause, blockers, cx);
+                // The next queued message may be small enough to fit.
                 for m in cx.group().members().to_vec() {
                     self.pump(m, cx);
                 }
@@ -230,22 +234,27 @@ impl ReliableUnicast {
         }
     }
 
-    /// Something has waited for long.
+    /// Notifies the application of unicasts that have been blocked for too long.
     pub(super) fn report(&mut self, cx: &mut Cx<'_>) {
         if let Some(bounds) = &mut self.bounds {
-            bounds.backlog.report(only, cx);
+            bounds.backlog.report(blockers, cx);
         }
     }
 
-    /// Whether a message to `peer` may enter.
-    pub(super) fn room(&self, peer: Uuid, length: u64, group: &Group) -> Option<SendCapacity> {
+    /// Returns the capacity for a message of `length` bytes to `peer`, or `None` with UNICAST3.
+    pub(super) fn send_capacity(
+        &self,
+        peer: Uuid,
+        length: u64,
+        group: &Group,
+    ) -> Option<SendCapacity> {
         let bounds = self.bounds.as_ref()?;
         let free = self.free(bounds, peer, group);
-        Some(bounds.backlog.room(Some(peer), free, length, || only(Some(peer))))
+        Some(bounds.backlog.send_capacity(Some(peer), free, length, || blockers(Some(peer))))
     }
 
-    /// What was accepted and waits for room in a window.
+    /// Summarizes the accepted messages that wait for window capacity.
     pub(super) fn unsent(&self) -> Option<Outstanding> {
-        self.bounds.as_ref()?.backlog.unsent(only)
+        self.bounds.as_ref()?.backlog.unsent(blockers)
     }
 }

@@ -1,4 +1,4 @@
-//! The configurations of reliable unicast, one per dialect, and what they come to.
+//! The UNICAST3 and UNICAST4 configurations, and the settings derived from either.
 
 use super::super::intake::Capacity;
 use crate::types::attributes::ByteSize;
@@ -8,73 +8,74 @@ use core::time::Duration;
 crate::attributes! {
     /// Reliable unicast (JGroups `UNICAST3`).
     pub struct Unicast3Config for "UNICAST3" {
-        /// How often missing messages are asked for again, acknowledgements are sent at the latest,
-        /// and a last message that nobody acknowledged is sent again. Default 500 ms.
+        /// Interval at which missing messages are requested again, pending acknowledgements are
+        /// sent, and an unacknowledged last message is retransmitted. Default 500 ms.
         xmit_interval: Duration = Duration::from_millis(500),
-        /// How long a message must be missing before it is asked for the first time, ahead of the
-        /// rounds; see the attribute of NAKACK2. Default 5 ms. Not in JGroups.
+        /// How long a message must be missing before it is first requested, ahead of the periodic
+        /// requests. See NAKACK2.gap_delay. Default 5 ms. Not in JGroups.
         gap_delay: Duration = Duration::from_millis(5),
-        /// After so many messages, or 32,000 bytes of them, an acknowledgement is sent at once.
-        /// Default 100.
+        /// Number of received messages after which an acknowledgement is sent immediately. One is
+        /// also sent after 32,000 bytes. Default 100.
         ack_threshold: u32 = 100,
-        /// Numbers that one request may span, as a bound of its size (8 per byte). Default 9,600,
-        /// which fits a packet of 1,400 bytes.
+        /// Maximum span of one retransmission request, in sequence numbers (8 per byte). Default
+        /// 9,600, which fits into a 1,400-byte packet.
         max_xmit_req_size: u32 = 9600,
-        /// A connection without traffic is closed after this; 0: never. Default 2 minutes.
+        /// Idle time after which a connection is closed; 0 disables the timeout. Default 2 minutes.
         conn_expiry_timeout: Duration = Duration::from_secs(120),
-        /// A connection to a member that left is removed after this. Default 4 minutes.
+        /// Time after which the connection to a member that has left is removed. Default 4 minutes.
         conn_close_timeout: Duration = Duration::from_secs(240),
-        /// Messages to a peer that is not in the view are given up when it acknowledges nothing
-        /// for this long. Default 1 minute.
+        /// Time without an acknowledgement after which messages to a peer outside the view are
+        /// abandoned. Default 1 minute.
         max_retransmit_time: Duration = Duration::from_secs(60),
-        /// The least time between two requests for the first message of the same peer. Default
-        /// 500 ms, not JGroups' 2 s: whoever waits for that message may be joining, and the request
-        /// or its answer may be lost as well.
+        /// Minimum time between two requests to the same peer for the first message of a
+        /// connection. Default 500 ms (JGroups: 2 s), because a joining member may be waiting for
+        /// that message, and the request or its response may be lost too.
         sync_min_interval: Duration = Duration::from_millis(500),
     }
 }
 
 crate::attributes! {
-    /// Reliable unicast, slowed down by acknowledgements (JGroups `UNICAST4`).
+    /// Reliable unicast that uses acknowledgements for backpressure (JGroups `UNICAST4`).
     pub struct Unicast4Config for "UNICAST4" {
-        /// Messages to one member that it has not acknowledged, above which senders wait. Members
-        /// acknowledge what their application has consumed. Default 2,048.
+        /// Maximum number of unacknowledged messages to one member. Further sends wait. A member
+        /// acknowledges a message once its application has consumed it. Default 2,048.
         capacity: u32 = 2_048,
-        /// The same in bytes of payload, towards members that are not JGroups', which acknowledge
-        /// by number alone. Default 8 MB. Not in JGroups.
+        /// Maximum payload bytes of unacknowledged messages to one member. Does not apply to
+        /// JGroups members, which acknowledge by message count alone. Default 8 MB. Not in JGroups.
         capacity_bytes: ByteSize = ByteSize(8_000_000),
-        /// After so many messages of a sender an acknowledgement is sent at once, else in the next
-        /// round. 0, the default: a quarter of `capacity`.
+        /// Number of messages from one sender after which an acknowledgement is sent immediately
+        /// instead of at the next xmit_interval. Default 0, which means a quarter of `capacity`.
         ack_threshold: u32 = 0,
-        /// How often missing messages are asked for again, acknowledgements are sent at the latest,
-        /// and a last message that nobody acknowledged is sent again. Default 500 ms.
+        /// Interval at which missing messages are requested again, pending acknowledgements are
+        /// sent, and an unacknowledged last message is retransmitted. Default 500 ms.
         xmit_interval: Duration = Duration::from_millis(500),
-        /// How long a message must be missing before it is asked for the first time, ahead of the
-        /// rounds; see the attribute of NAKACK2. Default 5 ms. Not in JGroups.
+        /// How long a message must be missing before it is first requested, ahead of the periodic
+        /// requests. See NAKACK2.gap_delay. Default 5 ms. Not in JGroups.
         gap_delay: Duration = Duration::from_millis(5),
-        /// Numbers that one request may span, as a bound of its size (8 per byte). Default 9,600,
-        /// which fits a packet of 1,400 bytes.
+        /// Maximum span of one retransmission request, in sequence numbers (8 per byte). Default
+        /// 9,600, which fits into a 1,400-byte packet.
         max_xmit_req_size: u32 = 9600,
-        /// A connection without traffic is closed after this; 0: never. Default 10 s.
+        /// Idle time after which a connection is closed; 0 disables the timeout. Default 10 s.
         conn_expiry_timeout: Duration = Duration::from_secs(10),
-        /// A connection to a member that left is removed after this. Default 10 s.
+        /// Time after which the connection to a member that has left is removed. Default 10 s.
         conn_close_timeout: Duration = Duration::from_secs(10),
-        /// Messages to a peer that is not in the view are given up when it acknowledges nothing
-        /// for this long. Default 1 minute.
+        /// Time without an acknowledgement after which messages to a peer outside the view are
+        /// abandoned. Default 1 minute.
         max_retransmit_time: Duration = Duration::from_secs(60),
-        /// The least time between two requests for the first message of the same peer. Default
-        /// 500 ms, not JGroups' 2 s: whoever waits for that message may be joining, and the request
-        /// or its answer may be lost as well.
+        /// Minimum time between two requests to the same peer for the first message of a
+        /// connection. Default 500 ms (JGroups: 2 s), because a joining member may be waiting for
+        /// that message, and the request or its response may be lost too.
         sync_min_interval: Duration = Duration::from_millis(500),
     }
 }
 
-/// A configuration, whichever dialect it came from.
+/// The settings of [`ReliableUnicast`](super::ReliableUnicast), converted from a [`Unicast3Config`]
+/// or a [`Unicast4Config`].
 #[derive(Clone, Copy, Debug)]
 pub struct UnicastSettings {
     pub(super) name: &'static str,
     pub(super) id: ProtId,
-    /// What a window holds, in the dialect that bounds it.
+    /// The capacity of a send window (UNICAST4 only).
     pub(super) capacity: Option<Capacity>,
     pub(super) ack_threshold: u32,
     pub(super) xmit_interval: Duration,

@@ -1,21 +1,21 @@
-//! Messages of connections whose beginning has not arrived: they wait until it does.
+//! Buffers the messages of a connection until its first message arrives.
 
 use crate::{Message, Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Messages per peer that wait.
-const MOST: usize = 256;
-/// Payload bytes per peer that wait.
-const MOST_BYTES: usize = 2_000_000;
-/// Peers whose messages wait.
-const MOST_PEERS: usize = 256;
+/// Maximum number of buffered messages per peer.
+const MAX_MESSAGES: usize = 256;
+/// Maximum buffered payload per peer, in bytes.
+const MAX_BYTES: usize = 2_000_000;
+/// Maximum number of peers with buffered messages.
+const MAX_PEERS: usize = 256;
 
-/// Payload bytes of all peers that wait.
-const MOST_BYTES_IN_ALL: usize = 32_000_000;
+/// Maximum buffered payload of all peers, in bytes.
+const MAX_TOTAL_BYTES: usize = 32_000_000;
 
-/// What waits, by peer.
+/// The buffered messages, by peer.
 #[derive(Debug, Default)]
 pub(super) struct EarlyMessages {
     peers: BTreeMap<Uuid, Waiting>,
@@ -27,27 +27,27 @@ struct Waiting {
     conn_id: i16,
     messages: Vec<(i64, Message)>,
     bytes: usize,
-    asked_at: Option<Time>,
+    requested_at: Option<Time>,
     since: Time,
 }
 
-/// What to do about a message that was offered.
+/// The outcome of [`EarlyMessages::offer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offered {
-    /// It waits, or waited already; ask for the first message.
+    /// The message is buffered, or already was. The caller must request the first message.
     Ask,
-    /// It waits; the first message was asked for a moment ago.
+    /// The message is buffered, and the first message was requested recently.
     Wait,
-    /// There is no room for it.
+    /// The buffer is full.
     Full,
-    /// There is no room for it, and the first message is to be asked for again: only what it begins
-    /// makes room.
+    /// The buffer is full. The caller must request the first message again, because only its
+    /// arrival frees the buffer.
     FullAndAsk,
 }
 
 impl EarlyMessages {
-    /// Offers message `seqno` of connection `conn_id`. Messages of another connection of the same
-    /// peer are dropped: only the newest counts.
+    /// Offers message `seqno` of connection `conn_id`. Buffered messages of another connection of
+    /// the same peer are dropped, because only the latest connection counts.
     pub(super) fn offer(
         &mut self,
         peer: Uuid,
@@ -57,28 +57,28 @@ impl EarlyMessages {
         now: Time,
         pause: Duration,
     ) -> Offered {
-        if !self.peers.contains_key(&peer) && self.peers.len() >= MOST_PEERS {
+        if !self.peers.contains_key(&peer) && self.peers.len() >= MAX_PEERS {
             return Offered::Full;
         }
         let new =
-            || Waiting { conn_id, messages: Vec::new(), bytes: 0, asked_at: None, since: now };
+            || Waiting { conn_id, messages: Vec::new(), bytes: 0, requested_at: None, since: now };
         let w = self.peers.entry(peer).or_insert_with(new);
         if w.conn_id != conn_id {
             self.bytes -= w.bytes;
-            *w = Waiting { asked_at: w.asked_at, ..new() };
+            *w = Waiting { requested_at: w.requested_at, ..new() };
         }
         let bytes = m.length();
         let known = w.messages.iter().any(|(n, _)| *n == seqno);
-        let full = w.messages.len() >= MOST || w.bytes + bytes > MOST_BYTES;
-        let full = !known && (full || self.bytes + bytes > MOST_BYTES_IN_ALL);
+        let full = w.messages.len() >= MAX_MESSAGES || w.bytes + bytes > MAX_BYTES;
+        let full = !known && (full || self.bytes + bytes > MAX_TOTAL_BYTES);
         if !known && !full {
             self.bytes += bytes;
             w.bytes += bytes;
             w.messages.push((seqno, core::mem::take(m)));
         }
-        let asks = w.asked_at.is_none_or(|at| now.since(at) >= pause);
+        let asks = w.requested_at.is_none_or(|at| now.since(at) >= pause);
         if asks {
-            w.asked_at = Some(now);
+            w.requested_at = Some(now);
         }
         match (full, asks) {
             (false, true) => Offered::Ask,
@@ -88,14 +88,15 @@ impl EarlyMessages {
         }
     }
 
-    /// The messages of connection `conn_id`, which has begun. Those of others are dropped.
+    /// Removes the messages of `peer` when connection `conn_id` opens. Returns them if they belong
+    /// to that connection.
     pub(super) fn take(&mut self, peer: Uuid, conn_id: i16) -> Vec<(i64, Message)> {
         let Some(w) = self.peers.remove(&peer) else { return Vec::new() };
         self.bytes -= w.bytes;
         if w.conn_id == conn_id { w.messages } else { Vec::new() }
     }
 
-    /// Drops what waits for longer than `limit`.
+    /// Drops the messages of peers that have been buffering for `limit` or longer.
     pub(super) fn expire(&mut self, now: Time, limit: Duration) {
         self.peers.retain(|_, w| {
             let keep = now.since(w.since) < limit;
@@ -104,7 +105,7 @@ impl EarlyMessages {
         });
     }
 
-    /// Whether nothing waits.
+    /// Returns whether no message is buffered.
     pub(super) fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
@@ -115,12 +116,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_no_room_left_the_first_message_is_still_asked_for() {
-        let mut aside = EarlyMessages::default();
+    fn full_buffer_still_requests_the_first_message() {
+        let mut early_messages = EarlyMessages::default();
         let pause = Duration::from_millis(10);
         let mut offer = |n: i64, now| {
             let mut m = Message::from(crate::wire::Message::default());
-            aside.offer(Uuid::new(1, 1), 1, n, &mut m, now, pause)
+            early_messages.offer(Uuid::new(1, 1), 1, n, &mut m, now, pause)
         };
         assert_eq!(offer(2, Time::ZERO), Offered::Ask);
         for n in 3..=257 {

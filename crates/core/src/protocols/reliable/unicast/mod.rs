@@ -1,15 +1,16 @@
-//! Reliable unicast. Each direction between two members is a connection of its own, named
-//! by a number of the sender; its messages are numbered from 1, acknowledged cumulatively, and asked
-//! for when missing.
+//! Reliable unicast (JGroups `UNICAST3` and `UNICAST4`).
 //!
-//! What arrives of a connection whose beginning was missed waits aside while the sender is asked for
-//! it. Messages to ourselves are not numbered: they never leave the process. A connection works
-//! before there is any view (the request to join needs it) and ends by idleness, or some time after
-//! its peer left; what a peer that is not in the view never acknowledges is given up after
-//! `max_retransmit_time`.
+//! Each direction between two members is a separate connection, with an id chosen by the sender.
+//! Its messages are numbered from 1, acknowledged cumulatively, and retransmitted on request.
 //!
-//! Two dialects differ in what is acknowledged and what may be sent: with UNICAST3 what has arrived,
-//! without a limit; with UNICAST4 what was consumed, and senders wait ([`capacity`]).
+//! If the first message of a connection is missing, later ones are buffered while it is requested.
+//! Messages that a member sends to itself get no sequence number, because they never leave the
+//! process. Connections work before any view is installed, because the join request needs one. A
+//! connection closes when it is idle, or some time after its peer has left. Unacknowledged messages
+//! to a non-member are abandoned after `max_retransmit_time`.
+//!
+//! UNICAST3 acknowledges messages on arrival and never blocks the sender. UNICAST4 acknowledges
+//! them on consumption and blocks the sender when its window is full ([`capacity`]).
 
 mod capacity;
 mod config;
@@ -23,7 +24,7 @@ pub use config::{Unicast3Config, Unicast4Config, UnicastSettings};
 use super::backlog::REPORT;
 use super::payload_arena::PayloadArena;
 use super::retransmit;
-use super::retransmit::{EARLY, Schedule, Served, TICK};
+use super::retransmit::{EARLY, RetransmitBudget, Schedule, TICK};
 use crate::stack::query::{StreamPosition, WindowKind};
 use crate::types::batch::Marks;
 use crate::wire::header::UnicastHeader;
@@ -41,54 +42,55 @@ use early_messages::EarlyMessages;
 use receive::ReceiveConnection;
 use send::SendConnection;
 
-/// Connections are looked through for those that have expired.
+/// Timer for removing expired connections.
 const REAP: TimerKey = TimerKey(3);
-/// A connection may have fallen silent with its last message unacknowledged.
+/// Timer for probing idle connections whose last message is unacknowledged.
 const PROBE: TimerKey = TimerKey(5);
 
-/// The layer.
+/// The reliable unicast layer (JGroups `UNICAST3` or `UNICAST4`).
 #[derive(Debug)]
 pub struct ReliableUnicast {
     settings: UnicastSettings,
-    /// What windows hold at most, in the dialect that bounds them.
+    /// The window limits and backlog (UNICAST4 only).
     bounds: Option<Bounds>,
     sends: BTreeMap<Uuid, SendConnection>,
     receives: BTreeMap<Uuid, ReceiveConnection>,
-    aside: EarlyMessages,
+    early_messages: EarlyMessages,
     view: Option<Arc<View>>,
-    /// Survives a restart, so that a new life never reuses the name of an old connection.
+    /// Survives a restart, so that a new incarnation does not reuse the id of an old connection.
     next_conn_id: i16,
-    /// Survives a restart too: peers ignore acknowledgements that seem older than the last one.
+    /// Survives a restart, because peers ignore acknowledgements with an older timestamp than the
+    /// last one.
     last_stamp: i32,
     schedule: Schedule,
-    served: Served,
-    parking: PayloadArena,
+    budget: RetransmitBudget,
+    arena: PayloadArena,
     reaping: bool,
     requests: retransmit::Counters,
     counters: Counters,
 }
 
-/// Whether the peer of a connection is still around.
+/// The state of a connection, which follows its peer's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    /// As far as we know.
+enum ConnectionState {
+    /// The peer is not known to have left.
     Open,
-    /// It left the view; traffic re-opens.
+    /// The peer has left the view. Traffic reopens the connection.
     Closing {
-        /// When it left.
+        /// When the peer left.
         since: Time,
     },
 }
 
-impl Standing {
-    /// How long a member that left is still asked for what is missing.
+impl ConnectionState {
+    /// How long missing messages are still requested from a member that has left.
     const GRACE: Duration = Duration::from_secs(3);
 
-    /// Whether the peer left the view long enough ago.
-    fn is_past(self, now: Time) -> bool {
+    /// Returns whether the peer has left and the grace period has expired.
+    fn is_grace_expired(self, now: Time) -> bool {
         match self {
-            Standing::Open => false,
-            Standing::Closing { since } => now.since(since) >= Self::GRACE,
+            ConnectionState::Open => false,
+            ConnectionState::Closing { since } => now.since(since) >= Self::GRACE,
         }
     }
 }
@@ -104,7 +106,7 @@ struct Counters {
 }
 
 impl ReliableUnicast {
-    /// The layer with this configuration.
+    /// Creates the layer from a [`Unicast3Config`] or a [`Unicast4Config`].
     #[must_use]
     pub fn new(config: impl Into<UnicastSettings>) -> Self {
         Self::with(config.into())
@@ -117,12 +119,12 @@ impl ReliableUnicast {
             bounds: s.capacity.map(Bounds::new),
             sends: BTreeMap::new(),
             receives: BTreeMap::new(),
-            aside: EarlyMessages::default(),
+            early_messages: EarlyMessages::default(),
             view: None,
             next_conn_id: 0,
             last_stamp: 0,
-            served: Served::default(),
-            parking: PayloadArena::default(),
+            budget: RetransmitBudget::default(),
+            arena: PayloadArena::default(),
             reaping: false,
             requests: retransmit::Counters::default(),
             counters: Counters::default(),
@@ -139,7 +141,7 @@ impl ReliableUnicast {
         *self = Self { next_conn_id, last_stamp, ..Self::with(self.settings) };
     }
 
-    /// The next stamp of an acknowledgement or a request for the first message. 0 means none.
+    /// Returns the next timestamp for an ACK or SEND_FIRST_SEQNO. Skips 0, which means none.
     fn next_stamp(&mut self) -> i32 {
         self.last_stamp = self.last_stamp.wrapping_add(1);
         if self.last_stamp == 0 {
@@ -156,7 +158,7 @@ impl ReliableUnicast {
         self.request_missing(cx, false);
     }
 
-    /// Connections exist: they must be looked at now and then.
+    /// Arms the timer that removes expired connections, unless it is already armed.
     fn reap_later(&mut self, cx: &mut Cx<'_>) {
         if !self.reaping {
             self.reaping = true;
@@ -170,17 +172,19 @@ impl ReliableUnicast {
         self.reaping = false;
         self.reap_sends(cx);
         self.reap_receives(cx.now);
-        self.aside.expire(cx.now, self.settings.max_retransmit_time);
-        if !self.sends.is_empty() || !self.receives.is_empty() || !self.aside.is_empty() {
+        self.early_messages.expire(cx.now, self.settings.max_retransmit_time);
+        if !self.sends.is_empty() || !self.receives.is_empty() || !self.early_messages.is_empty() {
             self.reap_later(cx);
         }
     }
 
-    /// Whether a connection with this standing, last used then, is to be removed.
-    fn is_over(&self, standing: Standing, used_at: Time, idle: Duration, now: Time) -> bool {
-        let left = match standing {
-            Standing::Closing { since } => now.since(since) >= self.settings.conn_close_timeout,
-            Standing::Open => false,
+    /// Returns whether a connection in this state, last used at `used_at`, has expired.
+    fn is_expired(&self, state: ConnectionState, used_at: Time, idle: Duration, now: Time) -> bool {
+        let left = match state {
+            ConnectionState::Closing { since } => {
+                now.since(since) >= self.settings.conn_close_timeout
+            }
+            ConnectionState::Open => false,
         };
         left || (!idle.is_zero() && now.since(used_at) >= idle)
     }
@@ -188,9 +192,9 @@ impl ReliableUnicast {
     fn install(&mut self, v: &Arc<View>, now: Time) {
         let left =
             |m: &Uuid| !v.contains(*m) && self.view.as_ref().is_some_and(|old| old.contains(*m));
-        // What a member that left did not acknowledge ends with its membership: a merge must not
-        // revive it. Whatever is sent to it from now on begins a new connection. An answer to a
-        // LEAVE_REQ that is lost is asked for again.
+        // Unacknowledged messages to a member are dropped when it leaves, so that a merge cannot
+        // revive them. Later messages to it open a new connection. If the response to a LEAVE_REQ
+        // is lost, the leaving member repeats its request.
         let mut given_up = 0;
         self.sends.retain(|m, conn| {
             let over = left(m) && conn.is_busy();
@@ -198,14 +202,13 @@ impl ReliableUnicast {
             !over
         });
         self.counters.given_up += given_up;
-        let standings = self.sends.iter_mut().map(|(m, c)| (m, &mut c.standing));
-        let standings =
-            standings.chain(self.receives.iter_mut().map(|(m, c)| (m, &mut c.standing)));
-        for (m, standing) in standings {
+        let states = self.sends.iter_mut().map(|(m, c)| (m, &mut c.state));
+        let states = states.chain(self.receives.iter_mut().map(|(m, c)| (m, &mut c.state)));
+        for (m, state) in states {
             if v.contains(*m) {
-                *standing = Standing::Open;
+                *state = ConnectionState::Open;
             } else if left(m) {
-                *standing = Standing::Closing { since: now };
+                *state = ConnectionState::Closing { since: now };
             }
         }
         self.view = Some(Arc::clone(v));
@@ -216,13 +219,13 @@ impl ReliableUnicast {
     }
 }
 
-/// An empty message with this header.
+/// Builds an empty unicast with `header`.
 fn control(id: ProtId, to: Uuid, flags: Flags, header: UnicastHeader) -> wire::Message {
     let m = wire::Message::unicast(to, Body::Empty).with_flags(flags);
     m.with_header(id, Header::Unicast(header))
 }
 
-/// What our header of a message says, if it has one.
+/// Returns the unicast header of protocol `id`, if `m` has one.
 fn header(m: &Message, id: ProtId) -> Option<UnicastHeader> {
     match m.headers.get(id)? {
         Header::Unicast(h) => Some(*h),
@@ -237,7 +240,8 @@ impl Protocol for ReliableUnicast {
             id: Some(self.settings.id),
             interests: Interests {
                 down: Traffic::Unicast,
-                // Our own messages to ourselves have no header and are counted too.
+                // Messages that this member sends to itself have no header, but must be counted
+                // too.
                 up: if self.bounds.is_some() { Traffic::Unicast } else { Traffic::None },
                 events: true,
                 consumed: self.bounds.is_some(),
@@ -258,7 +262,8 @@ impl Protocol for ReliableUnicast {
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
         self.refuse_all(cx);
-        // Peers would otherwise repeat what we have (JGRP-1755). Nobody will consume it any more.
+        // Acknowledge everything received, or peers would keep retransmitting it (JGRP-1755). The
+        // application will not consume it any more.
         self.receives.values_mut().for_each(|c| c.intake.renew(0));
         self.acknowledge_all(cx);
         self.reset(cx);
@@ -299,7 +304,7 @@ impl Protocol for ReliableUnicast {
             (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => {
                 self.ask_to_confirm(*peer, cx)
             }
-            (Dir::Down, other) => self.hear_of_bounds(other, cx),
+            (Dir::Down, other) => self.handle_flow_event(other, cx),
             (Dir::Up, _) => {}
         }
         Flow::Pass
@@ -318,14 +323,14 @@ impl Protocol for ReliableUnicast {
         }
     }
 
-    fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        self.consumed(what, cx);
+    fn on_consumed(&mut self, receipts: &Consumed, cx: &mut Cx<'_>) {
+        self.consumed(receipts, cx);
     }
 
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::SendCapacity { dest: Some(peer), bytes, reply, .. } => {
-                self.room(*peer, *bytes as u64, group).and_then(|value| reply.send(value))
+                self.send_capacity(*peer, *bytes as u64, group).and_then(|value| reply.send(value))
             }
             Query::DeliveredUpTo { of, multicast: false, reply } => {
                 self.receives.get(of).and_then(|c| reply.send(c.window.delivered()))

@@ -1,17 +1,19 @@
-//! Asking for an acknowledgement without sending a message again (between members of this toolkit): soon
-//! after the last message of a burst, whose loss the receiver cannot see, and with UNICAST4 in every round.
-//! There an overdue acknowledgement mostly means that the application is slow, not that
-//! something was lost. So the sender only names its highest number; the receiver asks for what it lacks
-//! of that, and says again what it has consumed.
+//! Probes, which request an acknowledgement without retransmitting a message (rgroups members
+//! only).
+//!
+//! A probe is sent soon after the last message of a burst, whose loss the receiver cannot detect.
+//! UNICAST4 also sends one in every round, because there an overdue acknowledgement usually
+//! indicates a slow application rather than loss. The probe carries the sender's highest sequence
+//! number. The receiver requests any missing messages up to it and repeats its acknowledgement.
 
 use crate::Message;
 use crate::wire::Body;
 
-/// The payload of an XMIT_REQ that asks for nothing (docs/reference/wire-extensions.md).
+/// The payload of an XMIT_REQ that requests no messages (docs/reference/wire-extensions.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Probe {
     pub(super) conn_id: i16,
-    /// The highest number that was sent on that connection.
+    /// The highest sequence number sent on the connection.
     pub(super) highest: i64,
 }
 
@@ -22,7 +24,7 @@ impl Probe {
         Body::bytes([MARK, &self.conn_id.to_be_bytes(), &self.highest.to_be_bytes()].concat())
     }
 
-    /// `None` if `m` carries anything else.
+    /// Decodes a probe. Returns `None` if `m` has any other payload.
     pub(super) fn read(m: &Message) -> Option<Self> {
         let (conn_id, highest) = m.body.as_bytes()?.strip_prefix(MARK)?.split_first_chunk()?;
         let highest = i64::from_be_bytes(highest.try_into().ok()?);
@@ -42,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_is_these_bytes_and_no_more_or_fewer() {
+    fn probe_encoding_is_exact() {
         let probe = Probe { conn_id: 0x102, highest: 0x304 };
         assert_eq!(probe.body(), Body::bytes(BYTES));
         assert_eq!(read(BYTES), Some(probe));

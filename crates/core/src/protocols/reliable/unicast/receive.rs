@@ -1,13 +1,13 @@
-//! The receiving half of a connection: into the window and up in order, acknowledged when enough
-//! came or the round is over, asked for when missing.
+//! The receiving half of a connection: delivers messages in order, requests missing ones, and
+//! acknowledges at a threshold or in the next round.
 
 use super::super::intake::Intake;
 use super::super::syncs::{Arrivals, Mark};
-use super::super::window::{Limits, Taken, Window};
+use super::super::window::{Acceptance, Limits, Window};
 use super::super::{retransmit, syncs};
 use super::early_messages::Offered;
 use super::probe::Probe;
-use super::{ReliableUnicast, Standing, header};
+use super::{ConnectionState, ReliableUnicast, header};
 use crate::protocols::gms::holding_cost;
 use crate::stack::query::WindowKind;
 use crate::wire::header::UnicastHeader;
@@ -15,35 +15,35 @@ use crate::wire::{Flags, Header, ProtId};
 use crate::{AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, Query, Time, Uuid};
 use alloc::vec::Vec;
 
-/// What one peer sends us.
+/// The receive state for one peer.
 #[derive(Debug)]
 pub(super) struct ReceiveConnection {
     pub(super) window: Window,
-    pub(super) standing: Standing,
-    /// What the application has consumed of it, in the dialect that acknowledges that.
+    pub(super) state: ConnectionState,
+    /// The acknowledgement state, which with UNICAST4 also tracks consumption.
     pub(super) intake: Intake,
-    /// When the sender was last allowed more.
+    /// When the acknowledgement last advanced.
     pub(super) moved_at: Time,
     pub(super) conn_id: i16,
-    /// Synchronous messages of it of which not every fragment is here.
+    /// Partly received synchronous messages.
     arrivals: Arrivals,
-    /// One of them came in this batch.
+    /// Whether the current batch contained a synchronous message.
     awaited: bool,
-    /// Messages since the last acknowledgement.
+    /// Number of messages received since the last acknowledgement.
     unacknowledged: u32,
-    /// Their payload bytes.
+    /// Payload bytes received since the last acknowledgement.
     unacknowledged_bytes: u64,
     used_at: Time,
 }
 
 impl ReceiveConnection {
-    /// Whether the sender is to be told something: where windows are bounded, only what it does not
-    /// know.
-    fn owes(&self, upto: i64, bounded: bool) -> bool {
-        self.intake.has_news(upto) || (!bounded && self.unacknowledged > 0)
+    /// Returns whether an acknowledgement is pending. With bounded windows, the arrival of messages
+    /// alone does not require one.
+    fn has_pending_ack(&self, upto: i64, bounded: bool) -> bool {
+        self.intake.is_ack_pending(upto) || (!bounded && self.unacknowledged > 0)
     }
 
-    /// The window took a message that `peer` waits for.
+    /// Records that the window accepted a synchronous message or fragment from `peer`.
     fn arrived(&mut self, peer: Uuid, mark: Mark, cx: &mut Cx<'_>) {
         self.awaited = true;
         if let Some(id) = self.arrivals.note(mark) {
@@ -52,42 +52,43 @@ impl ReceiveConnection {
     }
 }
 
-/// Payload bytes of one sender after which it is told at once, however few messages they are: what it
-/// keeps until then comes on top of its credit.
+/// Payload bytes after which an acknowledgement is sent immediately, regardless of the message
+/// count. The sender retains unacknowledged messages in addition to its credit.
 const ACK_BYTES: u64 = 32_000;
-/// What a waiting message counts beside its payload when the room above is reckoned.
+/// Overhead per buffered message, in bytes, when computing the capacity of the layers above.
 const PER_MESSAGE: u64 = 128;
-/// Bytes per peer that may wait for their turn.
-const HELD: u64 = 64_000_000;
-/// Connections; above it no new ones of peers that are not in the view.
-const MOST_CONNECTIONS: usize = 8192;
-/// A message of an older connection within this time is a late copy. After it, the peer has lost its
-/// count of connections, or gone through all numbers.
-const LATE_COPIES: Duration = Duration::from_secs(10);
+/// Maximum bytes per peer that await in-order delivery.
+const MAX_HELD_BYTES: u64 = 64_000_000;
+/// Number of connections at which new connections from non-members are refused.
+const MAX_CONNECTIONS: usize = 8192;
+/// For this long after the current connection was last used, a message with an older connection id
+/// is a late duplicate. After that, the peer is assumed to have reset or wrapped its ids.
+const LATE_DUPLICATE_WINDOW: Duration = Duration::from_secs(10);
 
-/// Which connection a message belongs to.
-enum Belongs {
-    /// The one we know.
-    Here,
-    /// One that begins with it.
-    Begins,
-    /// A newer one whose beginning is missing.
-    BeginningMissed,
-    /// An older one.
-    Past,
+/// The connection that a received message belongs to.
+enum ConnectionMatch {
+    /// The current connection.
+    Current,
+    /// A new connection that starts with this message.
+    New,
+    /// A new connection whose first message is missing.
+    FirstMissing,
+    /// An older connection.
+    Old,
 }
 
-/// How much more of a peer can be kept above until a view contains it.
-enum Room {
-    /// It is in the view.
+/// How many more bytes from a peer the layers above can hold until a view contains the peer.
+enum HoldBudget {
+    /// The peer is a member, or no layer imposes a limit.
     Unlimited,
     Bytes(u64),
 }
 
-impl Room {
-    /// Whether there is room for `m`, which takes it. Messages of GMS are not kept there.
+impl HoldBudget {
+    /// Reserves capacity for `m` and returns whether it fits. GMS messages are not held, so they
+    /// always fit.
     fn admits(&mut self, m: &Message) -> bool {
-        let Room::Bytes(left) = self else { return true };
+        let HoldBudget::Bytes(left) = self else { return true };
         if m.headers.get(ProtId::GMS).is_some() {
             return true;
         }
@@ -97,38 +98,38 @@ impl Room {
     }
 }
 
-/// Whether connection `id` was opened after `than`: numbers have 15 bits and wrap.
+/// Returns whether connection `id` was opened after `than`. Ids have 15 bits and wrap.
 fn is_newer(id: i16, than: i16) -> bool {
     let ahead = id.wrapping_sub(than) & i16::MAX;
     ahead != 0 && ahead < 1 << 14
 }
 
 impl ReliableUnicast {
-    /// Unicasts of another member. What stays in the batch is delivered by the caller.
+    /// Receives unicasts from another member. The caller delivers the messages left in `batch`.
     pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (peer, id) = (batch.src, self.settings.id);
         let mut early = Batch::new(peer, false, true);
         let mut data = false;
-        let mut room = self.room_above(peer, cx);
+        let mut hold = self.hold_capacity(peer, cx);
         batch.retain(|m| match header(m, id) {
             None => true,
-            Some(UnicastHeader::Data { .. }) if !room.admits(m) => {
-                // Not acknowledged, so its sender sends it again.
+            Some(UnicastHeader::Data { .. }) if !hold.admits(m) => {
+                // The message is not acknowledged, so its sender will retransmit it.
                 cx.drop_from_peer(DropReason::OverLimit, Some(peer));
                 false
             }
             Some(UnicastHeader::Data { seqno, conn_id, first }) => {
                 data = true;
-                match self.belongs(peer, conn_id, first, cx.now) {
-                    Belongs::Here => self.take_in(peer, seqno, m, cx),
-                    Belongs::Begins => {
-                        self.begin(peer, (conn_id, seqno), m, &mut early, &mut room, cx)
+                match self.match_connection(peer, conn_id, first, cx.now) {
+                    ConnectionMatch::Current => self.accept(peer, seqno, m, cx),
+                    ConnectionMatch::New => {
+                        self.begin(peer, (conn_id, seqno), m, &mut early, &mut hold, cx)
                     }
-                    Belongs::BeginningMissed => {
-                        self.set_aside(peer, conn_id, seqno, m, cx);
+                    ConnectionMatch::FirstMissing => {
+                        self.buffer_early(peer, conn_id, seqno, m, cx);
                         false
                     }
-                    Belongs::Past => {
+                    ConnectionMatch::Old => {
                         cx.drop_from_peer(DropReason::Stale, Some(peer));
                         false
                     }
@@ -145,7 +146,7 @@ impl ReliableUnicast {
             Some(UnicastHeader::XmitReq) => {
                 match Probe::read(m) {
                     Some(probe) => self.probed(peer, probe, cx),
-                    None => self.serve(peer, retransmit::requested(m), cx),
+                    None => self.handle_xmit_request(peer, retransmit::requested(m), cx),
                 }
                 false
             }
@@ -159,90 +160,104 @@ impl ReliableUnicast {
         }
     }
 
-    /// What the layers above can keep of `peer`, beside what waits here for its turn.
-    fn room_above(&self, peer: Uuid, cx: &Cx<'_>) -> Room {
+    /// Returns the capacity of the layers above for `peer`, minus the messages buffered in this
+    /// layer.
+    fn hold_capacity(&self, peer: Uuid, cx: &Cx<'_>) -> HoldBudget {
         if cx.is_member(peer) {
-            return Room::Unlimited;
+            return HoldBudget::Unlimited;
         }
         let waiting = |w: &Window| w.bytes() + w.messages() * PER_MESSAGE;
         let coming = self.receives.get(&peer).map_or(0, |c| waiting(&c.window));
-        let strangers = self.receives.iter().filter(|(m, _)| !cx.is_member(**m));
-        let coming_in_all = strangers.map(|(_, c)| waiting(&c.window)).sum();
-        match cx.ask_above(|reply| Query::HoldRoom { from: peer, coming, coming_in_all, reply }) {
-            Some(bytes) => Room::Bytes(bytes),
-            _ => Room::Unlimited,
+        let non_members = self.receives.iter().filter(|(m, _)| !cx.is_member(**m));
+        let coming_in_all = non_members.map(|(_, c)| waiting(&c.window)).sum();
+        match cx.ask_above(|reply| Query::HoldCapacity { from: peer, coming, coming_in_all, reply })
+        {
+            Some(bytes) => HoldBudget::Bytes(bytes),
+            _ => HoldBudget::Unlimited,
         }
     }
 
-    fn belongs(&self, peer: Uuid, conn_id: i16, first: bool, now: Time) -> Belongs {
+    fn match_connection(
+        &self,
+        peer: Uuid,
+        conn_id: i16,
+        first: bool,
+        now: Time,
+    ) -> ConnectionMatch {
         match self.receives.get(&peer) {
-            Some(c) if c.conn_id == conn_id => Belongs::Here,
-            Some(c) if !is_newer(conn_id, c.conn_id) && now.since(c.used_at) < LATE_COPIES => {
-                Belongs::Past
+            Some(c) if c.conn_id == conn_id => ConnectionMatch::Current,
+            Some(c)
+                if !is_newer(conn_id, c.conn_id)
+                    && now.since(c.used_at) < LATE_DUPLICATE_WINDOW =>
+            {
+                ConnectionMatch::Old
             }
-            Some(_) | None if first => Belongs::Begins,
-            Some(_) | None => Belongs::BeginningMissed,
+            Some(_) | None if first => ConnectionMatch::New,
+            Some(_) | None => ConnectionMatch::FirstMissing,
         }
     }
 
-    /// A message of the known connection. True if it is to be delivered in its place.
-    fn take_in(&mut self, peer: Uuid, seqno: i64, m: &mut Message, cx: &mut Cx<'_>) -> bool {
+    /// Accepts a message of the current connection. Returns whether it is to be delivered with its
+    /// batch.
+    fn accept(&mut self, peer: Uuid, seqno: i64, m: &mut Message, cx: &mut Cx<'_>) -> bool {
         let Some(conn) = self.receives.get_mut(&peer) else { return false };
         conn.used_at = cx.now;
-        conn.standing = Standing::Open;
+        conn.state = ConnectionState::Open;
         let bytes = m.length() as u64;
         let mark = syncs::mark(m);
-        let taken = conn.window.take_in(seqno, m, cx.now, &mut self.parking);
+        let taken = conn.window.accept(seqno, m, cx.now, &mut self.arena);
         match taken {
-            Taken::Deliver | Taken::Held => {
+            Acceptance::Deliver | Acceptance::Held => {
                 conn.unacknowledged += 1;
                 conn.unacknowledged_bytes += bytes;
                 if let Some(mark) = mark {
                     conn.arrived(peer, mark, cx);
                 }
             }
-            Taken::Refused(DropReason::OverLimit) => {}
-            // A copy: the sender does not know that we have it, so it is told at once.
-            Taken::Refused(_) => {
+            Acceptance::Refused(DropReason::OverLimit) => {}
+            // A duplicate shows that the sender has missed the acknowledgement, so repeat it
+            // immediately.
+            Acceptance::Refused(_) => {
                 conn.unacknowledged = self.settings.ack_threshold;
-                conn.intake.owe();
+                conn.intake.repeat_ack();
             }
         }
         match taken {
-            Taken::Deliver => {
+            Acceptance::Deliver => {
                 self.counters.received += 1;
                 true
             }
-            Taken::Held => false,
-            Taken::Refused(why) => {
-                cx.drop_from_peer(why, Some(peer));
+            Acceptance::Held => false,
+            Acceptance::Refused(reason) => {
+                cx.drop_from_peer(reason, Some(peer));
                 false
             }
         }
     }
 
-    /// A connection begins with `m`; what waited for it follows.
+    /// Opens a connection with its first message `m`, then accepts the messages buffered for it.
+    /// Returns whether `m` is to be delivered with its batch.
     fn begin(
         &mut self,
         peer: Uuid,
         (conn_id, seqno): (i16, i64),
         m: &mut Message,
         early: &mut Batch,
-        room: &mut Room,
+        hold: &mut HoldBudget,
         cx: &mut Cx<'_>,
     ) -> bool {
         let known = self.receives.contains_key(&peer) || cx.is_member(peer);
-        if !known && self.receives.len() >= MOST_CONNECTIONS {
+        if !known && self.receives.len() >= MAX_CONNECTIONS {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
             return false;
         }
-        let limits = Limits { held: HELD, kept: None };
+        let limits = Limits { held: MAX_HELD_BYTES, kept: None };
         let intake = self.new_intake(seqno.wrapping_sub(1));
         let conn = ReceiveConnection {
             intake,
             moved_at: cx.now,
             window: Window::new(seqno.wrapping_sub(1), limits),
-            standing: Standing::Open,
+            state: ConnectionState::Open,
             conn_id,
             arrivals: Arrivals::default(),
             awaited: false,
@@ -251,23 +266,23 @@ impl ReliableUnicast {
             used_at: cx.now,
         };
         self.receives.insert(peer, conn);
-        let deliver = self.take_in(peer, seqno, m, cx);
-        for (seqno, mut m) in self.aside.take(peer, conn_id) {
-            if !room.admits(&m) {
+        let deliver = self.accept(peer, seqno, m, cx);
+        for (seqno, mut m) in self.early_messages.take(peer, conn_id) {
+            if !hold.admits(&m) {
                 cx.drop_from_peer(DropReason::OverLimit, Some(peer));
                 continue;
             }
             let Some(conn) = self.receives.get_mut(&peer) else { break };
             if m.has(Flags::OOB) {
-                if self.take_in(peer, seqno, &mut m, cx) {
+                if self.accept(peer, seqno, &mut m, cx) {
                     early.push(m);
                 }
             } else {
                 if let Some(mark) = syncs::mark(&m) {
                     conn.arrived(peer, mark, cx);
                 }
-                // It must not be delivered ahead of `m`, which is still on its way up.
-                let _ = conn.window.hold_arrival(seqno, &mut m, cx.now, &mut self.parking);
+                // This message must not overtake the first one, which has not been delivered yet.
+                let _ = conn.window.hold_arrival(seqno, &mut m, cx.now, &mut self.arena);
                 conn.unacknowledged += 1;
             }
         }
@@ -275,7 +290,7 @@ impl ReliableUnicast {
         deliver
     }
 
-    fn set_aside(
+    fn buffer_early(
         &mut self,
         peer: Uuid,
         conn_id: i16,
@@ -284,36 +299,37 @@ impl ReliableUnicast {
         cx: &mut Cx<'_>,
     ) {
         let pause = self.settings.sync_min_interval;
-        self.parking.park(m);
-        let offered = self.aside.offer(peer, conn_id, seqno, m, cx.now, pause);
+        self.arena.detach(m);
+        let offered = self.early_messages.offer(peer, conn_id, seqno, m, cx.now, pause);
         if matches!(offered, Offered::Full | Offered::FullAndAsk) {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
         }
         if matches!(offered, Offered::Ask | Offered::FullAndAsk) {
-            self.ask_for_first(peer, cx);
+            self.request_first(peer, cx);
         }
         self.reap_later(cx);
     }
 
-    fn ask_for_first(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+    fn request_first(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let ask = UnicastHeader::SendFirstSeqno { timestamp: self.next_stamp() };
         self.counters.first_asked += 1;
         cx.send_down(self.control(peer, Flags::OOB | Flags::NO_FC, ask));
     }
 
-    /// `peer` misses an acknowledgement.
+    /// Handles a probe from `peer`, which is waiting for an acknowledgement.
     fn probed(&mut self, peer: Uuid, probe: Probe, cx: &mut Cx<'_>) {
         let Some(conn) = self.receives.get_mut(&peer).filter(|c| c.conn_id == probe.conn_id) else {
-            return self.ask_for_first(peer, cx);
+            return self.request_first(peer, cx);
         };
         conn.used_at = cx.now;
-        conn.standing = Standing::Open;
+        conn.state = ConnectionState::Open;
         conn.window.note_highest(probe.highest, cx.now);
         self.schedule.watch(&conn.window.gaps, cx);
         self.acknowledge(peer, cx);
     }
 
-    /// Messages arrived: what is ready follows, and the sender is told, now or soon.
+    /// Completes a batch that contained data: releases the messages that are now in order, and
+    /// sends or schedules an acknowledgement.
     fn finish(&mut self, batch: &mut Batch, mut early: Batch, cx: &mut Cx<'_>) {
         let peer = batch.src;
         let Some(conn) = self.receives.get_mut(&peer) else { return };
@@ -330,7 +346,7 @@ impl ReliableUnicast {
             to.push(m.into());
         }
         if core::mem::take(&mut conn.awaited) {
-            conn.window.gaps.hurry();
+            conn.window.gaps.expedite();
         }
         self.schedule.watch(&conn.window.gaps, cx);
         self.count(peer, [&mut early, &mut released, batch], cx);
@@ -345,7 +361,8 @@ impl ReliableUnicast {
         }
     }
 
-    /// Tells `peer` what we have of it, if it is enough or asked for; else in the next round.
+    /// Acknowledges to `peer` immediately if a threshold is reached or a repetition is needed, and
+    /// otherwise in the next round.
     pub(super) fn acknowledge_if_due(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(conn) = self.receives.get(&peer) else { return };
         let upto = self.ackable(conn, cx);
@@ -354,22 +371,24 @@ impl ReliableUnicast {
                 conn.unacknowledged >= self.settings.ack_threshold
                     || conn.unacknowledged_bytes >= ACK_BYTES
             }
-            Some(c) => conn.intake.is_due(upto, c) || conn.intake.is_owed(),
+            Some(c) => conn.intake.is_due(upto, c) || conn.intake.must_repeat_ack(),
         };
         if due {
             self.acknowledge(peer, cx);
-        } else if conn.owes(upto, self.settings.capacity.is_some()) || self.may_give_up(peer) {
+        } else if conn.has_pending_ack(upto, self.settings.capacity.is_some())
+            || self.may_give_up(peer)
+        {
             self.schedule.tick_later(cx);
         }
     }
 
-    /// The highest number that may be acknowledged.
+    /// Returns the highest sequence number that may be acknowledged.
     fn ackable(&self, conn: &ReceiveConnection, cx: &Cx<'_>) -> i64 {
         let ahead = self.settings.capacity.as_ref().filter(|_| cx.group().calls_pending);
         conn.intake.ackable(conn.window.delivered(), ahead)
     }
 
-    /// Tells `peer` what we have of it.
+    /// Sends an acknowledgement to `peer`.
     fn acknowledge(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let timestamp = self.next_stamp();
         let Some(conn) = self.receives.get(&peer) else { return };
@@ -377,7 +396,7 @@ impl ReliableUnicast {
         let Some(conn) = self.receives.get_mut(&peer) else { return };
         conn.unacknowledged = 0;
         conn.unacknowledged_bytes = 0;
-        if conn.intake.tell(seqno) {
+        if conn.intake.record_ack(seqno) {
             conn.moved_at = cx.now;
         }
         let conn_id = conn.conn_id;
@@ -386,21 +405,23 @@ impl ReliableUnicast {
         cx.send_down(self.control(peer, Flags::NO_FC, ack));
     }
 
-    /// Acknowledges whatever has not been.
+    /// Sends all pending acknowledgements.
     pub(super) fn acknowledge_all(&mut self, cx: &mut Cx<'_>) {
         let bounded = self.settings.capacity.is_some();
-        let owed = self.receives.iter().filter(|(_, c)| c.owes(self.ackable(c, cx), bounded));
+        let owed =
+            self.receives.iter().filter(|(_, c)| c.has_pending_ack(self.ackable(c, cx), bounded));
         for peer in owed.map(|(m, _)| *m).collect::<Vec<_>>() {
             self.acknowledge(peer, cx);
         }
     }
 
-    /// Asks for what is missing: early, or in the round. Who is in no view and silent is not asked
-    /// for ever: it has left, or died.
+    /// Sends the retransmission requests that are due, either early ones or those of the periodic
+    /// round. Drops connections with gaps whose peer is an unresponsive non-member, because it has
+    /// left or crashed.
     pub(super) fn request_missing(&mut self, cx: &mut Cx<'_>, early: bool) {
-        let (now, patience) = (cx.now, self.settings.max_retransmit_time);
+        let (now, timeout) = (cx.now, self.settings.max_retransmit_time);
         self.receives.retain(|peer, conn| {
-            let silent = now.since(conn.used_at) >= patience || conn.standing.is_past(now);
+            let silent = now.since(conn.used_at) >= timeout || conn.state.is_grace_expired(now);
             cx.is_member(*peer) || conn.window.gaps.is_empty() || !silent
         });
         let mut requests = Vec::new();
@@ -418,15 +439,17 @@ impl ReliableUnicast {
         }
     }
 
-    /// Removes connections that are over: longer idle than the sender, who closes first.
+    /// Removes expired connections. The idle timeout is twice the sender's, so that the sender
+    /// closes first.
     pub(super) fn reap_receives(&mut self, now: Time) {
         let idle = self.settings.conn_expiry_timeout * 2;
         let over: Vec<Uuid> = self
             .receives
             .iter()
-            // Its sender would begin the connection again with what it delivered already.
+            // Otherwise the sender would reopen the connection with messages that were already
+            // delivered.
             .filter(|(_, c)| c.intake.unconsumed() == 0)
-            .filter(|(_, c)| self.is_over(c.standing, c.used_at, idle, now))
+            .filter(|(_, c)| self.is_expired(c.state, c.used_at, idle, now))
             .map(|(m, _)| *m)
             .collect();
         for peer in over {
@@ -440,7 +463,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_number_that_wrapped_is_newer() {
+    fn wrapped_connection_id_is_newer() {
         assert!(is_newer(1, 0) && is_newer(0, i16::MAX) && is_newer(5, i16::MAX - 5));
         assert!(!is_newer(0, 0) && !is_newer(0, 1) && !is_newer(i16::MAX, 0));
     }

@@ -1,14 +1,17 @@
-//! The sending half of a connection: messages kept until acknowledged, sent again when asked for, and
-//! the last one sent again when its acknowledgement is overdue, so that the receiver sees what it
-//! misses (JGroups waits until nothing moved for a round, and one more if something did).
+//! The sending half of a connection: retains messages until they are acknowledged, and retransmits
+//! them on request.
+//!
+//! If the acknowledgement of the last message is overdue, that message is retransmitted so that the
+//! receiver can detect its gaps. JGroups instead waits for a round without progress, and one more
+//! round if there was progress.
 
 use super::super::intake::is_control;
-use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
+use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::super::syncs::OwnSyncs;
 use super::super::unfinished::Unfinished;
 use super::super::window::Window;
 use super::probe::Probe;
-use super::{PROBE, ReliableUnicast, Standing};
+use super::{ConnectionState, PROBE, ReliableUnicast};
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
 use crate::wire::header::UnicastHeader;
@@ -16,30 +19,31 @@ use crate::wire::{Flags, Header, ProtId, SeqnoList};
 use crate::{AckEvent, Cx, Dir, DropReason, Duration, Group, Message, Time, Trace, Uuid, View};
 use alloc::vec::Vec;
 
-/// When a receiver is told the last number, counted from the last message, unless it has acknowledged that.
-/// A lost credit, request or answer would else be repeated after a round and a half.
+/// The delays after the last message at which the receiver is probed, unless it has acknowledged
+/// that message. Without probes, a lost credit, request or response would be retransmitted only
+/// after one and a half rounds.
 const PROBES: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(160)];
 
-/// What we send to one peer.
+/// The send state for one peer.
 #[derive(Debug)]
 pub(super) struct SendConnection {
     pub(super) window: Window,
-    pub(super) standing: Standing,
+    pub(super) state: ConnectionState,
     conn_id: i16,
-    /// Our messages that wait for acknowledgements; only of peers that may have no RSVP.
+    /// Unacknowledged synchronous sends. Tracked only for JGroups peers, which may not run RSVP.
     syncs: OwnSyncs,
     pub(super) unfinished: Unfinished,
-    /// The newest stamp seen; 0: none.
+    /// The newest timestamp received, or 0 if there is none.
     stamp: i32,
-    /// Since when the oldest unacknowledged message has been that.
+    /// When the oldest unacknowledged message became the oldest.
     stuck_since: Time,
     used_at: Time,
-    /// What was acknowledged a round ago.
+    /// The acknowledged sequence number in the previous round.
     mark: i64,
-    /// Those of [`PROBES`] that are left.
+    /// The remaining entries of [`PROBES`].
     probes: &'static [Duration],
-    /// The number whose acknowledgement a leave waits for.
+    /// The sequence number whose acknowledgement a leave waits for.
     awaited: Option<i64>,
 }
 
@@ -47,7 +51,7 @@ impl SendConnection {
     fn new(conn_id: i16, now: Time) -> Self {
         Self {
             window: Window::for_sending(),
-            standing: Standing::Open,
+            state: ConnectionState::Open,
             conn_id,
             syncs: OwnSyncs::default(),
             unfinished: Unfinished::default(),
@@ -64,13 +68,14 @@ impl SendConnection {
         self.window.low() != self.window.received()
     }
 
-    /// Whether a message is unacknowledged or only partly sent. A fragmented message never continues on
-    /// another connection, so a new connection tells the receiver that it was abandoned.
+    /// Returns whether a message is unacknowledged or only partly sent. A fragmented message never
+    /// continues on another connection, so a new connection signals to the receiver that it was
+    /// abandoned.
     pub(super) fn is_busy(&self) -> bool {
         self.has_unacknowledged() || !self.unfinished.is_empty()
     }
 
-    /// How many messages a leave still waits for.
+    /// Returns the number of messages that a leave still waits for.
     fn unconfirmed(&self) -> u64 {
         self.awaited.map_or(0, |n| n.wrapping_sub(self.window.low()).max(0) as u64)
     }
@@ -79,9 +84,11 @@ impl SendConnection {
         self.probes.first().filter(|_| self.has_unacknowledged()).map(|after| self.used_at + *after)
     }
 
-    /// Whether the receiver should have acknowledged the last message by now. It does so within a
-    /// round. While many are unacknowledged and that moves, they are on their way on a slow link:
-    /// the receiver would have acknowledged them out of turn.
+    /// Returns whether the acknowledgement of the last message is overdue. A receiver acknowledges
+    /// within one round.
+    ///
+    /// If more than `threshold` messages are unacknowledged and the window is advancing, they are
+    /// in flight on a slow link: the receiver would otherwise have acknowledged them immediately.
     fn is_overdue(&mut self, now: Time, interval: Duration, threshold: u32) -> bool {
         let low = self.window.low();
         let moved = core::mem::replace(&mut self.mark, low) != low;
@@ -89,8 +96,8 @@ impl SendConnection {
         !(moved && many) && now.since(self.used_at) >= interval + interval / 2
     }
 
-    /// Whether a message with this stamp is newer than what was seen. Compared by difference: stamps
-    /// wrap.
+    /// Returns whether `stamp` is newer than all timestamps seen, and records it if so. Timestamps
+    /// wrap, so they are compared by difference.
     fn is_fresh(&mut self, stamp: i32) -> bool {
         let fresh = self.stamp == 0 || stamp.wrapping_sub(self.stamp) > 0;
         if fresh {
@@ -101,8 +108,8 @@ impl SendConnection {
 }
 
 impl ReliableUnicast {
-    /// Sends the first fragments of unfinished messages again to the peers that `view` reunites
-    /// with this member. A message to a peer that has left is abandoned.
+    /// Resends the first fragments of unfinished messages to the peers that `view` reunites with
+    /// this member. A message to a peer that has left is abandoned.
     pub(super) fn repeat_unfinished(&mut self, view: &View, cx: &mut Cx<'_>) {
         let mut repeated = Vec::new();
         for (peer, conn) in &mut self.sends {
@@ -125,7 +132,7 @@ impl ReliableUnicast {
         }
     }
 
-    /// Gives a message to `peer` its number and keeps a copy.
+    /// Assigns the next sequence number to a message to `peer` and retains a copy.
     pub(super) fn number(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) {
         let (id, next_conn_id) = (self.settings.id, &mut self.next_conn_id);
         let conn = self.sends.entry(peer).or_insert_with(|| {
@@ -137,7 +144,7 @@ impl ReliableUnicast {
             conn.stuck_since = cx.now;
         }
         conn.used_at = cx.now;
-        conn.standing = Standing::Open;
+        conn.state = ConnectionState::Open;
         conn.unfinished.note(msg, cx.local());
         let conn_id = conn.conn_id;
         let seqno = conn.window.append(&mut msg.wire, |seqno, m| {
@@ -147,7 +154,8 @@ impl ReliableUnicast {
         if !capabilities::is_rgroups(peer) {
             conn.syncs.note(&msg.wire, seqno);
         } else if msg.headers.get(ProtId::GMS).is_none() {
-            // Membership has its own repetitions, and one message for each member of a large group.
+            // GMS messages are not probed: GMS has its own retries, and sends one message to each
+            // member of a large group.
             conn.probes = &PROBES;
             let first = cx.now + PROBES[0];
             if cx.armed(PROBE).is_none_or(|at| at > first) {
@@ -163,7 +171,7 @@ impl ReliableUnicast {
         self.reap_later(cx);
     }
 
-    /// `peer` has everything up to `seqno`.
+    /// Handles an acknowledgement from `peer` up to `seqno`.
     pub(super) fn acknowledged(
         &mut self,
         peer: Uuid,
@@ -189,8 +197,8 @@ impl ReliableUnicast {
         }
     }
 
-    /// `peer` does not know our connection: it is started again, from the first message that is not
-    /// acknowledged.
+    /// Handles SEND_FIRST_SEQNO from `peer`, which does not know the connection. Retransmits the
+    /// oldest unacknowledged message, marked as the first.
     pub(super) fn send_first(&mut self, peer: Uuid, stamp: i32, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|c| c.has_unacknowledged()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
@@ -206,8 +214,13 @@ impl ReliableUnicast {
         self.resend(peer, seqno, first, cx);
     }
 
-    /// `peer` misses these.
-    pub(super) fn serve(&mut self, peer: Uuid, list: Option<&SeqnoList>, cx: &mut Cx<'_>) {
+    /// Handles a request from `peer` to retransmit the messages in `list`.
+    pub(super) fn handle_xmit_request(
+        &mut self,
+        peer: Uuid,
+        list: Option<&SeqnoList>,
+        cx: &mut Cx<'_>,
+    ) {
         self.requests.requests_received += 1;
         let Some(list) = list else {
             return cx.drop_from_peer(DropReason::Malformed, Some(peer));
@@ -215,24 +228,24 @@ impl ReliableUnicast {
         let Some(conn) = self.sends.get(&peer) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
-        if self.served.is_duplicate(peer, cx.local(), list, cx.now) {
+        if self.budget.is_duplicate(peer, cx.local(), list, cx.now) {
             return cx.drop_from_peer(DropReason::Duplicate, Some(peer));
         }
         let mut bytes = 0;
-        let mut again = Vec::new();
-        for seqno in list.iter().take(MOST_RESENT) {
+        let mut retransmissions = Vec::new();
+        for seqno in list.iter().take(MAX_RESENT) {
             if let Some(m) = conn.window.get(seqno) {
-                if !self.served.admits(m.length(), cx.now) {
+                if !self.budget.admits(m.length(), cx.now) {
                     break;
                 }
                 bytes += m.length();
-                again.push((seqno, Message::from(m)));
+                retransmissions.push((seqno, Message::from(m)));
             }
-            if bytes > MOST_RESENT_BYTES {
+            if bytes > MAX_RESENT_BYTES {
                 break;
             }
         }
-        for (seqno, m) in again {
+        for (seqno, m) in retransmissions {
             self.resend(peer, seqno, m, cx);
         }
     }
@@ -241,13 +254,13 @@ impl ReliableUnicast {
         self.requests.resend(Some(to), cx.local(), seqno, m, cx);
     }
 
-    /// The highest number goes out again wherever its acknowledgement is overdue. Peers that are not in
-    /// the view and stay silent are given up.
+    /// Retransmits the last message, or sends a probe, on each connection whose acknowledgement is
+    /// overdue. Abandons connections to unresponsive non-members.
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
         let give_up = self.settings.max_retransmit_time;
         let (interval, threshold) = (self.settings.xmit_interval, self.settings.ack_threshold);
         let bounded = self.bounds.is_some();
-        let (mut again, mut probes) = (Vec::new(), Vec::new());
+        let (mut retransmissions, mut probes) = (Vec::new(), Vec::new());
         let mut given_up = 0;
         let mut waiting = false;
         self.sends.retain(|peer, conn| {
@@ -266,12 +279,12 @@ impl ReliableUnicast {
             if bounded && capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
                 probes.push((*peer, Probe { conn_id: conn.conn_id, highest: last }));
             } else {
-                again.extend(conn.window.get(last).map(|m| (*peer, last, m)));
+                retransmissions.extend(conn.window.get(last).map(|m| (*peer, last, m)));
             }
             true
         });
         self.counters.given_up += given_up;
-        for (peer, seqno, m) in again {
+        for (peer, seqno, m) in retransmissions {
             self.resend(peer, seqno, m.into(), cx);
         }
         self.probe(probes, cx);
@@ -280,7 +293,7 @@ impl ReliableUnicast {
         }
     }
 
-    /// Tells members the last number of a burst that is over.
+    /// Probes the members that have not acknowledged the last message of a finished burst.
     pub(super) fn probe_tails(&mut self, cx: &mut Cx<'_>) {
         let mut probes = Vec::new();
         for (peer, conn) in &mut self.sends {
@@ -297,7 +310,8 @@ impl ReliableUnicast {
         }
     }
 
-    /// A leave waits for what `peer` was sent. A member of JGroups acknowledges in its own time.
+    /// Makes a leave wait until `peer` has acknowledged all messages sent so far. An rgroups member
+    /// is probed; a JGroups member acknowledges on its own schedule.
     pub(super) fn ask_to_confirm(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|_| peer != cx.local()) else { return };
         let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
@@ -321,14 +335,14 @@ impl ReliableUnicast {
         }
     }
 
-    /// Removes connections that are over; members are told, so that they forget theirs too.
+    /// Removes expired connections, and sends CLOSE to members so that they remove their half too.
     pub(super) fn reap_sends(&mut self, cx: &mut Cx<'_>) {
         let idle = self.settings.conn_expiry_timeout;
         let over: Vec<(Uuid, i16)> = self
             .sends
             .iter()
             .filter(|(_, c)| !c.is_busy())
-            .filter(|(_, c)| self.is_over(c.standing, c.used_at, idle, cx.now))
+            .filter(|(_, c)| self.is_expired(c.state, c.used_at, idle, cx.now))
             .map(|(m, c)| (*m, c.conn_id))
             .collect();
         for (peer, conn_id) in over {

@@ -1,11 +1,13 @@
-//! The numbered messages between one sender and one receiver, at either end: what is missing, what
-//! waits for its turn, what is kept for others.
+//! The sliding window between one sender and one receiver, used at both ends.
 //!
-//! `low <= delivered <= received`: everything up to `low` is gone, everything up to `delivered` was
-//! handed on, `received` is the highest number that is here. Numbers are compared by difference, so
-//! a window may start anywhere (JGroups' `Table` and its JGRP-1950). A message further ahead than
-//! [`MAX_AHEAD`], or ahead of its turn when [`Limits::held`] bytes already wait, is refused; it comes
-//! again when it is asked for.
+//! A window tracks missing messages, buffers messages that await in-order delivery, and retains
+//! messages for retransmission. Its marks satisfy `low <= delivered <= received`: messages up to
+//! `low` are purged, messages up to `delivered` are delivered, and `received` is the highest
+//! sequence number received. Sequence numbers are compared by wrapping difference, so a window may
+//! start anywhere (see JGroups' `Table` and JGRP-1950).
+//!
+//! A message is refused if it is more than [`MAX_AHEAD`] ahead, or if it is out of order and
+//! [`Limits::held`] bytes are already buffered. It is recovered later by retransmission.
 
 use super::gaps::Gaps;
 use super::kept::{Kept, Pattern};
@@ -18,32 +20,32 @@ use crate::wire::{Flags, ProtId, SeqnoPair};
 use crate::{DropReason, Message, Time, Uuid, wire};
 use alloc::vec::Vec;
 
-/// How far ahead of what is delivered a number may be.
+/// Maximum distance of a sequence number from the delivered mark.
 pub(crate) const MAX_AHEAD: i64 = 1 << 20;
-/// What a message counts at least when memory is bounded: empty ones are not free.
+/// Minimum cost of a message against memory limits, in bytes. Empty messages use memory too.
 pub(crate) const LEAST_COST: u64 = 128;
 
-/// What a window may hold.
+/// The memory limits of a window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Bytes that wait for their turn.
+    /// Maximum bytes of messages that await delivery.
     pub(crate) held: u64,
-    /// Bytes kept after delivery; `None`: delivered messages go at once.
+    /// Maximum bytes retained after delivery. With `None`, messages are dropped on delivery.
     pub(crate) kept: Option<u64>,
 }
 
-/// What became of an arriving message.
+/// The outcome of offering a received message to a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
-    /// It is to be delivered now.
+pub(crate) enum Acceptance {
+    /// The caller must deliver the message now.
     Deliver,
-    /// The window took it.
+    /// The window has buffered the message.
     Held,
-    /// It is to be dropped.
+    /// The caller must drop the message.
     Refused(DropReason),
 }
 
-/// One window.
+/// A send or receive window.
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
     low: i64,
@@ -61,7 +63,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// A window whose next number is `delivered + 1`.
+    /// Creates a window whose next sequence number is `delivered + 1`.
     pub(crate) fn new(delivered: i64, limits: Limits) -> Self {
         Self {
             low: delivered,
@@ -79,52 +81,54 @@ impl Window {
         }
     }
 
-    /// A window of messages to send, kept until acknowledged or stable.
+    /// Creates a send window, which retains messages until they are acknowledged or stable.
     pub(crate) fn for_sending() -> Self {
         Self::new(0, Limits { held: u64::MAX, kept: Some(u64::MAX) })
     }
 
-    /// A number arrived with `m`. Out-of-band messages are delivered on arrival, once; regular ones
-    /// in their turn. While a message in turn waits to be released, whatever arrives waits behind it.
-    pub(crate) fn take_in(
+    /// Offers the received message `seqno`. Out-of-band messages are delivered once, on arrival,
+    /// and regular messages in order. While the next message awaits [`Window::release`], later
+    /// regular messages are buffered behind it.
+    pub(crate) fn accept(
         &mut self,
         seqno: i64,
         m: &mut Message,
         now: Time,
-        parking: &mut PayloadArena,
-    ) -> Taken {
+        arena: &mut PayloadArena,
+    ) -> Acceptance {
         let next = match self.admit(seqno, m.length()) {
             Ok(ahead) => ahead == 1,
-            Err(why) => return Taken::Refused(why),
+            Err(why) => return Acceptance::Refused(why),
         };
         if !next && !m.has(Flags::OOB) {
-            return self.hold_arrival(seqno, m, now, parking);
+            return self.hold_arrival(seqno, m, now, arena);
         }
         self.arrived(seqno, now);
-        self.deliver_arrival(seqno, &m.wire, next, parking);
-        Taken::Deliver
+        self.deliver_arrival(seqno, &m.wire, next, arena);
+        Acceptance::Deliver
     }
 
-    /// As [`Window::take_in`], but a regular message waits to be released even if it is its turn.
+    /// Like [`Window::accept`], but buffers the message even if it could be delivered now.
     pub(crate) fn hold_arrival(
         &mut self,
         seqno: i64,
         m: &mut Message,
         now: Time,
-        parking: &mut PayloadArena,
-    ) -> Taken {
+        arena: &mut PayloadArena,
+    ) -> Acceptance {
         if let Err(why) = self.admit(seqno, m.length()) {
-            return Taken::Refused(why);
+            return Acceptance::Refused(why);
         }
         self.arrived(seqno, now);
         let mut m = core::mem::take(m).wire;
-        parking.park(&mut m);
+        arena.detach(&mut m);
         let kept = self.pattern.keep(seqno, m);
         self.hold(seqno, kept);
-        Taken::Held
+        Acceptance::Held
     }
 
-    /// How far `seqno` is ahead of what is delivered, if it is new and there is room for it.
+    /// Returns the distance of `seqno` from the delivered mark, if the message is new and within
+    /// the limits.
     fn admit(&self, seqno: i64, length: usize) -> Result<i64, DropReason> {
         let ahead = seqno.wrapping_sub(self.delivered);
         if ahead <= 0 {
@@ -139,12 +143,13 @@ impl Window {
         if full || ahead > MAX_AHEAD { Err(DropReason::OverLimit) } else { Ok(ahead) }
     }
 
-    /// The next message in turn, if it is here: delivered with this call.
+    /// Returns the next message in order, if it is buffered, and marks it as delivered.
     pub(crate) fn release(&mut self) -> Option<wire::Message> {
         self.deliver_held(self.delivered.wrapping_add(1))
     }
 
-    /// Delivers the waiting message `seqno`, in or out of turn. `None` if it does not wait.
+    /// Marks the buffered message `seqno` as delivered, in or out of order, and returns it. Returns
+    /// `None` if it is not awaiting delivery.
     pub(crate) fn deliver_held(&mut self, seqno: i64) -> Option<wire::Message> {
         if self.limits.kept.is_some() {
             let copy = self.get(seqno)?;
@@ -161,8 +166,8 @@ impl Window {
         Some(self.pattern.restore(seqno, m))
     }
 
-    /// The waiting message `seqno` is delivered by other means (windows that keep messages). False
-    /// if it does not wait.
+    /// Marks the buffered message `seqno` as delivered without returning it. Only for windows that
+    /// retain messages. Returns `false` if it is not awaiting delivery.
     pub(crate) fn mark_delivered(&mut self, seqno: i64) -> bool {
         let Some(slot @ Slot::Held(_)) = self.slots.get_mut(seqno) else { return false };
         let Slot::Held(m) = core::mem::take(slot) else { return false };
@@ -172,8 +177,9 @@ impl Window {
         true
     }
 
-    /// Adds a message of our own and returns its number, with which `seal` completes it; it waits for
-    /// its copy to come back.
+    /// Assigns the next sequence number to an outgoing message, stores a copy and returns the
+    /// number. `seal` writes the number into the message. The copy counts as undelivered until the
+    /// loopback arrives.
     pub(crate) fn append(
         &mut self,
         m: &mut wire::Message,
@@ -187,12 +193,13 @@ impl Window {
         seqno
     }
 
-    /// Adds a row of our own, numbered in the header of `id`. The number of the first one.
-    pub(crate) fn append_run(&mut self, id: ProtId, row: &MessageRun) -> i64 {
-        let wrapped = row.order == Order::Wrapped;
+    /// Appends an outgoing message run whose sequence numbers go into the header of protocol `id`.
+    /// Returns the first sequence number.
+    pub(crate) fn append_run(&mut self, id: ProtId, run: &MessageRun) -> i64 {
+        let wrapped = run.order == Order::Wrapped;
         let first = self.received.wrapping_add(1);
         let plain = self.pattern.takes(None, id);
-        for payload in &row.payloads {
+        for payload in &run.payloads {
             self.received = self.received.wrapping_add(1);
             let kept = match plain {
                 true => Kept::bare(payload.clone(), wrapped),
@@ -203,7 +210,8 @@ impl Window {
         first
     }
 
-    /// Whether `seqno` is the next number, and nothing is here or known beyond it.
+    /// Returns whether `seqno` is next in order, no later message is known, and the window retains
+    /// delivered messages.
     pub(crate) fn expects(&self, seqno: i64) -> bool {
         let next = seqno == self.delivered.wrapping_add(1);
         next && self.received == self.delivered
@@ -211,19 +219,20 @@ impl Window {
             && self.limits.kept.is_some()
     }
 
-    /// Takes and delivers what [`Window::expects`] says is next: a row that is numbered in the header of `id`.
+    /// Stores a received message run as delivered. [`Window::expects`] must hold for `first`. `id`
+    /// is the protocol whose header carries the sequence numbers.
     pub(crate) fn take_run(
         &mut self,
         id: ProtId,
         first: i64,
-        row: &MessageRun,
-        parking: &mut PayloadArena,
+        run: &MessageRun,
+        arena: &mut PayloadArena,
     ) {
-        let src = Some(wire::Address::Uuid(row.src));
-        let wrapped = row.order == Order::Wrapped;
+        let src = Some(wire::Address::Uuid(run.src));
+        let wrapped = run.order == Order::Wrapped;
         let plain = self.pattern.takes(src.as_ref(), id);
         let mut seqno = first;
-        for payload in parking.row(&row.payloads) {
+        for payload in arena.detach_run(&run.payloads) {
             let kept = match plain {
                 true => Kept::bare(payload, wrapped),
                 false => Kept::whole(src.clone(), id, seqno, message_of(payload, wrapped)),
@@ -237,8 +246,8 @@ impl Window {
         self.advance();
     }
 
-    /// The waiting messages `first..=last` are delivered by other means. False, and nothing is done, if
-    /// they are not what is delivered next.
+    /// Marks the buffered messages `first..=last` as delivered. Returns `false` and changes nothing
+    /// unless they are all buffered and next in order.
     pub(crate) fn mark_run_delivered(&mut self, first: i64, last: i64) -> bool {
         let next = first == self.delivered.wrapping_add(1);
         let span = last.wrapping_sub(first);
@@ -250,8 +259,9 @@ impl Window {
         numbers().all(|n| self.mark_delivered(n))
     }
 
-    /// Takes over from the window that this one replaces what it delivered out of turn beyond our
-    /// start, so that it is not delivered again. What waited there is asked for again.
+    /// Imports the messages beyond this window's start that the replaced window `old` has
+    /// delivered, so that they are not delivered twice. Messages that `old` had only buffered are
+    /// requested again.
     pub(crate) fn take_over(&mut self, mut old: Window, now: Time) {
         let mut seqno = self.delivered.wrapping_add(1);
         while old.received.wrapping_sub(seqno) >= 0 && !old.slots.is_empty() {
@@ -274,25 +284,25 @@ impl Window {
         self.advance();
     }
 
-    /// Whether `seqno` is here and not delivered.
+    /// Returns whether `seqno` is stored and awaits delivery.
     pub(crate) fn holds(&self, seqno: i64) -> bool {
         matches!(self.slots.get(seqno), Some(Slot::Held(_)))
     }
 
-    /// Whether `seqno` is here, delivered or not.
+    /// Returns whether `seqno` is stored, delivered or not.
     pub(crate) fn has(&self, seqno: i64) -> bool {
         matches!(self.slots.get(seqno), Some(Slot::Held(_) | Slot::Delivered(_)))
     }
 
-    /// Whether something was delivered out of turn, beyond the delivered mark.
+    /// Returns whether a message beyond the delivered mark was delivered out of order.
     pub(crate) fn is_ahead(&self) -> bool {
         let beyond = 1..=self.received.wrapping_sub(self.delivered);
         let mut slots = beyond.filter_map(|i| self.slots.get(self.delivered.wrapping_add(i)));
         slots.any(|s| matches!(s, Slot::Delivered(_) | Slot::Spent))
     }
 
-    /// The undelivered ranges below messages that were delivered out of order. Each range excludes its
-    /// first number and includes its second.
+    /// Returns the undelivered ranges below messages that were delivered out of order. Each range
+    /// excludes its first sequence number and includes its second.
     pub(crate) fn overtaken(&self) -> Vec<(i64, i64)> {
         let mut ranges = Vec::new();
         let mut after = self.delivered;
@@ -307,13 +317,13 @@ impl Window {
         ranges
     }
 
-    /// Whether the out-of-band message `seqno` waits.
+    /// Returns whether `seqno` is an out-of-band message that awaits delivery.
     pub(crate) fn holds_oob(&self, seqno: i64) -> bool {
         let oob = |kept: &Kept| kept.flags().contains(Flags::OOB);
         matches!(self.slots.get(seqno), Some(Slot::Held(kept)) if oob(kept))
     }
 
-    /// A copy of the message `seqno`, delivered or not, if it is still here.
+    /// Returns a copy of message `seqno`, delivered or not, if it is still stored.
     pub(crate) fn get(&self, seqno: i64) -> Option<wire::Message> {
         match self.slots.get(seqno)? {
             Slot::Held(kept) | Slot::Delivered(kept) => Some(self.pattern.copy(seqno, kept)),
@@ -321,7 +331,7 @@ impl Window {
         }
     }
 
-    /// The sender has sent up to `seqno`: what of it is not here is missing.
+    /// Records that the sender has sent up to `seqno`, opening a gap for messages not seen yet.
     pub(crate) fn note_highest(&mut self, seqno: i64, now: Time) {
         let limit = self.delivered.wrapping_add(MAX_AHEAD);
         let upto = if seqno.wrapping_sub(limit) > 0 { limit } else { seqno };
@@ -331,16 +341,16 @@ impl Window {
         }
     }
 
-    /// Drops everything up to `upto`, but never what is not delivered. Returns the new low mark if
-    /// it moved.
+    /// Drops the messages up to `upto`, but never beyond the delivered mark. Returns the new low
+    /// mark if it moved.
     pub(crate) fn purge(&mut self, upto: i64) -> Option<i64> {
         let capped = upto.wrapping_sub(self.delivered) > 0;
         let upto = if capped { self.delivered } else { upto };
         self.drop_upto(upto)
     }
 
-    /// The receiver has everything up to `upto` (send windows): drops it. False if that is no news
-    /// or was never sent.
+    /// Drops the messages of a send window that the receiver has acknowledged, up to `upto`.
+    /// Returns `false` if `upto` was already acknowledged or never sent.
     pub(crate) fn acknowledge(&mut self, upto: i64) -> bool {
         if upto.wrapping_sub(self.received) > 0 || upto.wrapping_sub(self.low) <= 0 {
             return false;
@@ -380,7 +390,7 @@ impl Window {
         }
     }
 
-    /// Books the arrival of a new number: what it jumped over is missing.
+    /// Records the arrival of a new sequence number, opening or filling a gap.
     fn arrived(&mut self, seqno: i64, now: Time) {
         let known = self.known();
         let beyond = seqno.wrapping_sub(known);
@@ -399,10 +409,10 @@ impl Window {
         seqno: i64,
         m: &wire::Message,
         next: bool,
-        parking: &mut PayloadArena,
+        arena: &mut PayloadArena,
     ) {
         if self.limits.kept.is_some() {
-            let copy = parking.copy(seqno, m, &mut self.pattern);
+            let copy = arena.copy(seqno, m, &mut self.pattern);
             self.count(&copy);
             self.slots.put(seqno, Slot::Delivered(copy), self.low);
         } else if !next {
@@ -423,8 +433,8 @@ impl Window {
         self.slots.put(seqno, Slot::Held(m), self.low);
     }
 
-    /// Moves the delivered mark over what was delivered ahead of its turn, and the low mark over
-    /// what is not kept.
+    /// Advances the delivered mark past messages that were delivered out of order, and the low mark
+    /// past messages that are not retained.
     fn advance(&mut self) {
         loop {
             let next = self.delivered.wrapping_add(1);
@@ -450,7 +460,7 @@ impl Window {
         }
     }
 
-    /// The memory of what is kept after delivery.
+    /// Returns the memory cost of the retained delivered messages, in bytes.
     fn kept_cost(&self) -> u64 {
         (self.bytes.max(self.messages * LEAST_COST)).saturating_sub(self.held)
     }
@@ -465,7 +475,7 @@ impl Window {
         self.bytes -= m.length() as u64;
     }
 
-    /// The highest number known to exist.
+    /// Returns the highest sequence number known to exist.
     pub(crate) fn known(&self) -> i64 {
         match self.gaps.highest() {
             Some(g) if g.wrapping_sub(self.received) > 0 => g,
@@ -473,25 +483,25 @@ impl Window {
         }
     }
 
-    /// The delivered and received marks, as digests have them.
+    /// Returns the delivered and received marks as a digest entry.
     pub(crate) fn pair(&self) -> SeqnoPair {
         SeqnoPair { delivered: self.delivered, received: self.received }
     }
 
-    /// The state of this window of the given kind, whose other end is `peer`.
+    /// Returns a snapshot of this window, labelled with its `kind` and the `peer` at the other end.
     pub(crate) fn gauge(&self, peer: Uuid, kind: WindowKind) -> WindowGauge {
         let Self { low, delivered, received, bytes, messages, .. } = *self;
         let known = self.known();
         WindowGauge { peer, kind, low, delivered, received, known, bytes, messages }
     }
 
-    /// What is here of `of`, whose window this is, as tail repair reports it.
+    /// Returns the tail repair report for this window, whose sender is `of`.
     pub(crate) fn holding(&self, of: Uuid, cut: Option<Cut>) -> Holding {
         let (mut missing, mut ahead) = (Ranges::default(), Ranges::default());
         let mut received = self.delivered;
         while received != self.received
-            && missing.len() < Ranges::MOST
-            && ahead.len() < Ranges::MOST
+            && missing.len() < Ranges::MAX_RANGES
+            && ahead.len() < Ranges::MAX_RANGES
         {
             received = received.wrapping_add(1);
             match self.slots.get(received) {
@@ -503,43 +513,45 @@ impl Window {
         Holding { of, low: self.low, delivered: self.delivered, received, missing, ahead, cut }
     }
 
-    /// Everything up to here is gone.
+    /// Returns the highest purged sequence number.
     pub(crate) fn low(&self) -> i64 {
         self.low
     }
 
-    /// Everything up to here was handed on (send windows: acknowledged).
+    /// Returns the sequence number up to which all messages are delivered or, in a unicast send
+    /// window, acknowledged.
     pub(crate) fn delivered(&self) -> i64 {
         self.delivered
     }
 
-    /// The highest number that is here (send windows: sent).
+    /// Returns the highest sequence number received or, in a send window, sent.
     pub(crate) fn received(&self) -> i64 {
         self.received
     }
 
-    /// Messages in the window.
+    /// Returns the number of stored messages.
     pub(crate) fn messages(&self) -> u64 {
         self.messages
     }
 
-    /// Their payload bytes.
+    /// Returns the payload size of the stored messages, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Delivered messages that went before they were stable, because there was no room.
+    /// Returns the number of delivered messages that the memory limit evicted before they were
+    /// stable.
     pub(crate) fn evicted(&self) -> u64 {
         self.evicted
     }
 
-    /// Whether something that had been asked for arrived since the last call.
+    /// Returns whether a requested message has arrived since the last call.
     pub(crate) fn take_answered(&mut self) -> bool {
         core::mem::take(&mut self.answered)
     }
 }
 
-/// What a message counts when memory is bounded.
+/// Returns the cost of a message against memory limits, in bytes.
 pub(crate) fn cost(m: &wire::Message) -> u64 {
     least_cost(m.length())
 }

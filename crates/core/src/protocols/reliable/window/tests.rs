@@ -1,4 +1,4 @@
-//! The window against a model, from starts at the limits of numbers, and its memory.
+//! Model-based and memory tests for the window, including sequence numbers that wrap.
 
 use super::*;
 use crate::Rng;
@@ -18,15 +18,15 @@ fn message(seqno: i64, oob: bool) -> Message {
 }
 
 fn number(m: &Wire) -> i64 {
-    let bytes = m.body.as_bytes().expect("every message here has bytes");
-    i64::from_be_bytes(bytes[..].try_into().expect("and eight of them"))
+    let bytes = m.body.as_bytes().expect("test messages have a byte payload");
+    i64::from_be_bytes(bytes[..].try_into().expect("the payload is eight bytes"))
 }
 
-/// Gives a message to the window and returns what is delivered because of it.
+/// Offers a message to the window and returns the sequence numbers delivered as a result.
 fn give(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
     let mut m = message(seqno, oob);
     let mut out = Vec::new();
-    if w.take_in(seqno, &mut m, Time::ZERO, &mut PayloadArena::default()) == Taken::Deliver {
+    if w.accept(seqno, &mut m, Time::ZERO, &mut PayloadArena::default()) == Acceptance::Deliver {
         out.push(number(&m.wire));
     }
     while let Some(m) = w.release() {
@@ -35,7 +35,8 @@ fn give(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
     out
 }
 
-/// The same of `n` messages from `first` on: as a row where the window takes one.
+/// Like [`give`], for `n` messages starting at `first`. Uses a message run if the window accepts
+/// one.
 fn give_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     let numbers = (0..n).map(|i| first.wrapping_add(i));
     if oob || n < 2 || !w.expects(first) {
@@ -49,30 +50,30 @@ fn give_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
         &mut PayloadArena::default(),
     );
     for n in numbers.clone() {
-        let kept = w.get(n).expect("what was delivered is kept");
+        let kept = w.get(n).expect("delivered messages are retained");
         assert_eq!((number(&kept), kept.src), (n, Some(FROM.into())));
     }
     numbers.collect()
 }
 
-/// What a window must do, by offsets from its start so that nothing wraps.
+/// A reference model of the window. It uses offsets from the window's start, so nothing wraps.
 #[derive(Default)]
 struct Model {
     delivered: i64,
     low: i64,
     received: i64,
-    here: BTreeMap<i64, bool>,
+    stored: BTreeMap<i64, bool>,
 }
 
 impl Model {
     fn give(&mut self, at: i64, oob: bool) -> Vec<i64> {
-        if at <= self.delivered || self.here.contains_key(&at) {
+        if at <= self.delivered || self.stored.contains_key(&at) {
             return Vec::new();
         }
-        self.here.insert(at, oob);
+        self.stored.insert(at, oob);
         self.received = self.received.max(at);
         let mut out: Vec<i64> = oob.then_some(at).into_iter().collect();
-        while let Some(was_oob) = self.here.get(&(self.delivered + 1)) {
+        while let Some(was_oob) = self.stored.get(&(self.delivered + 1)) {
             self.delivered += 1;
             if !was_oob {
                 out.push(self.delivered);
@@ -82,7 +83,7 @@ impl Model {
     }
 
     fn missing(&self) -> BTreeSet<i64> {
-        (self.delivered + 1..self.received).filter(|n| !self.here.contains_key(n)).collect()
+        (self.delivered + 1..self.received).filter(|n| !self.stored.contains_key(n)).collect()
     }
 }
 
@@ -99,7 +100,7 @@ fn missing(w: &Window) -> Vec<i64> {
 }
 
 #[test]
-fn a_window_does_what_the_model_does_from_any_start() {
+fn window_matches_model_from_any_start() {
     let starts = [0, (1 << 31) - 10, (1 << 32) - 3, i64::MAX - 100, -50, i64::MIN];
     for (round, start) in starts.iter().cycle().take(120).enumerate() {
         let mut rng = Rng::new(round as u64);
@@ -129,14 +130,14 @@ fn a_window_does_what_the_model_does_from_any_start() {
             assert_eq!(gone, model.missing());
             assert_eq!(w.gaps.count(), gone.len() as u64);
             let lows = if kept { model.low } else { model.delivered };
-            let kept_now = model.here.iter().filter(|(n, oob)| **n > lows && (kept || !**oob));
+            let kept_now = model.stored.iter().filter(|(n, oob)| **n > lows && (kept || !**oob));
             assert_eq!(w.messages(), kept_now.count() as u64);
         }
     }
 }
 
 #[test]
-fn a_row_of_our_own_waits_for_its_copies_and_for_each_of_them() {
+fn sent_run_is_delivered_once_and_in_order() {
     let mut w = Window::for_sending();
     w.append(&mut message(1, false).wire, |_, _| {});
     let payloads: Vec<Bytes> = [2i64, 3, 4].map(|n| n.to_be_bytes().to_vec().into()).to_vec();
@@ -145,12 +146,12 @@ fn a_row_of_our_own_waits_for_its_copies_and_for_each_of_them() {
         2
     );
     assert_eq!((w.received(), w.delivered(), w.messages()), (4, 0, 4));
-    assert!((2..=4).all(|n| number(&w.get(n).expect("it is here")) == n));
-    assert!(!w.mark_run_delivered(2, 4), "not before what came first");
+    assert!((2..=4).all(|n| number(&w.get(n).expect("the message is stored")) == n));
+    assert!(!w.mark_run_delivered(2, 4), "message 1 must be delivered first");
     assert!(w.mark_delivered(1));
-    assert!(!w.mark_run_delivered(2, 5), "not what was never sent");
+    assert!(!w.mark_run_delivered(2, 5), "message 5 was never sent");
     assert!(w.mark_run_delivered(2, 4));
-    assert!(!w.mark_run_delivered(2, 4), "once");
+    assert!(!w.mark_run_delivered(2, 4), "already delivered");
     assert_eq!((w.delivered(), w.purge(9)), (4, Some(4)));
     assert_eq!((w.messages(), w.bytes()), (0, 0));
 }
@@ -163,65 +164,64 @@ fn a_drained_window_holds_no_bytes() {
     }
     assert_eq!((w.messages(), w.bytes()), (4, 32));
     give(&mut w, 4, true);
-    assert_eq!(w.purge(99), Some(5), "never above what was delivered");
+    assert_eq!(w.purge(99), Some(5), "capped at the delivered mark");
     assert_eq!((w.messages(), w.bytes()), (0, 0));
     assert!(w.slots.is_empty());
 }
 
 #[test]
-fn a_number_at_the_limit_is_held_and_one_beyond_is_refused() {
+fn seqno_beyond_max_ahead_is_refused() {
     let mut w = Window::new(10, NOTHING_KEPT);
-    let mut parking = PayloadArena::default();
+    let mut arena = PayloadArena::default();
     let beyond = 10 + MAX_AHEAD + 1;
-    let refused = w.take_in(beyond, &mut message(beyond, false), Time::ZERO, &mut parking);
-    assert_eq!(refused, Taken::Refused(DropReason::OverLimit));
+    let refused = w.accept(beyond, &mut message(beyond, false), Time::ZERO, &mut arena);
+    assert_eq!(refused, Acceptance::Refused(DropReason::OverLimit));
     let at = 10 + MAX_AHEAD;
-    assert_eq!(w.take_in(at, &mut message(at, false), Time::ZERO, &mut parking), Taken::Held);
+    assert_eq!(w.accept(at, &mut message(at, false), Time::ZERO, &mut arena), Acceptance::Held);
     assert_eq!(w.gaps.count(), MAX_AHEAD as u64 - 1);
 }
 
 #[test]
-fn bytes_that_wait_are_bounded_and_the_next_in_turn_is_always_taken() {
+fn full_window_accepts_only_the_next_message() {
     let mut w = Window::new(0, Limits { held: 256, kept: None });
-    let mut parking = PayloadArena::default();
-    let mut offer =
-        |w: &mut Window, n| w.take_in(n, &mut message(n, false), Time::ZERO, &mut parking);
-    assert_eq!(offer(&mut w, 3), Taken::Held);
-    assert_eq!(offer(&mut w, 4), Taken::Held);
-    assert_eq!(offer(&mut w, 5), Taken::Refused(DropReason::OverLimit));
-    assert_eq!(offer(&mut w, 1), Taken::Deliver);
+    let mut arena = PayloadArena::default();
+    let mut offer = |w: &mut Window, n| w.accept(n, &mut message(n, false), Time::ZERO, &mut arena);
+    assert_eq!(offer(&mut w, 3), Acceptance::Held);
+    assert_eq!(offer(&mut w, 4), Acceptance::Held);
+    assert_eq!(offer(&mut w, 5), Acceptance::Refused(DropReason::OverLimit));
+    assert_eq!(offer(&mut w, 1), Acceptance::Deliver);
 }
 
 #[test]
-fn a_kept_message_does_not_hold_on_to_the_buffer_it_came_in() {
+fn retained_message_releases_its_receive_buffer() {
     let buffer = bytes::Bytes::from(alloc::vec![1u8; 60_000]);
     let mut w = Window::new(0, KEPT);
     for n in [1, 3] {
         let mut m = Message::from(Wire::multicast(Body::bytes(buffer.slice(0..100))));
-        w.take_in(n, &mut m, Time::ZERO, &mut PayloadArena::default());
+        w.accept(n, &mut m, Time::ZERO, &mut PayloadArena::default());
     }
-    assert!(buffer.is_unique(), "the messages given away are gone, the kept ones are copies");
+    assert!(buffer.is_unique(), "retained messages must be copies");
 }
 
 #[test]
-fn a_kept_row_does_not_hold_on_to_its_buffer_unless_it_is_a_fair_share_of_it() {
+fn only_large_runs_share_their_receive_buffer() {
     let buffer = Bytes::from(alloc::vec![1u8; 60_000]);
-    let row = |n: usize| [buffer.slice(0..n), buffer.slice(n..2 * n)];
+    let run = |n: usize| [buffer.slice(0..n), buffer.slice(n..2 * n)];
     let mut w = Window::new(0, KEPT);
-    let mut parking = PayloadArena::default();
-    w.take_run(ProtId::NAKACK2, 1, &MessageRun::sent(FROM, row(100).to_vec()), &mut parking);
+    let mut arena = PayloadArena::default();
+    w.take_run(ProtId::NAKACK2, 1, &MessageRun::sent(FROM, run(100).to_vec()), &mut arena);
     assert!(buffer.is_unique(), "copies are kept");
-    w.take_run(ProtId::NAKACK2, 3, &MessageRun::sent(FROM, row(5_000).to_vec()), &mut parking);
-    let kept = w.get(4).and_then(|m| m.body.as_bytes().cloned()).expect("it is kept");
+    w.take_run(ProtId::NAKACK2, 3, &MessageRun::sent(FROM, run(5_000).to_vec()), &mut arena);
+    let kept = w.get(4).and_then(|m| m.body.as_bytes().cloned()).expect("the message is retained");
     assert_eq!(kept.as_ptr(), buffer[5_000..].as_ptr());
     let long: Vec<Bytes> = (0..20).map(|i| buffer.slice(i * 1_000..(i + 1) * 1_000)).collect();
-    w.take_run(ProtId::NAKACK2, 5, &MessageRun::sent(FROM, long.to_vec()), &mut parking);
-    let kept = w.get(6).and_then(|m| m.body.as_bytes().cloned()).expect("it is kept");
+    w.take_run(ProtId::NAKACK2, 5, &MessageRun::sent(FROM, long.to_vec()), &mut arena);
+    let kept = w.get(6).and_then(|m| m.body.as_bytes().cloned()).expect("the message is retained");
     assert_eq!(kept.as_ptr(), buffer[1_000..].as_ptr());
 }
 
 #[test]
-fn the_oldest_delivered_messages_go_when_there_is_no_room_to_keep_them() {
+fn oldest_delivered_messages_are_evicted_at_the_limit() {
     let mut w = Window::new(0, Limits { held: u64::MAX, kept: Some(10 * LEAST_COST) });
     for n in 1..=25 {
         give(&mut w, n, false);
@@ -231,7 +231,7 @@ fn the_oldest_delivered_messages_go_when_there_is_no_room_to_keep_them() {
 }
 
 #[test]
-fn an_announcement_opens_a_gap_up_to_the_announced_number() {
+fn announcement_opens_a_gap_up_to_its_seqno() {
     let mut w = Window::new(4, NOTHING_KEPT);
     w.note_highest(6, Time::ZERO);
     w.note_highest(5, Time::ZERO);
@@ -240,11 +240,11 @@ fn an_announcement_opens_a_gap_up_to_the_announced_number() {
     give(&mut w, 5, false);
     assert!(w.gaps.is_empty());
     w.note_highest(i64::MAX, Time::ZERO);
-    assert_eq!(w.known(), 6 + MAX_AHEAD, "a lie is bounded");
+    assert_eq!(w.known(), 6 + MAX_AHEAD, "a bogus announcement is capped");
 }
 
 #[test]
-fn an_acknowledgement_frees_what_was_sent_and_never_more() {
+fn ack_purges_only_sent_messages() {
     let mut w = Window::for_sending();
     for _ in 0..40 {
         w.append(&mut message(0, false).wire, |_, _| {});
@@ -256,7 +256,7 @@ fn an_acknowledgement_frees_what_was_sent_and_never_more() {
 }
 
 #[test]
-fn a_window_that_replaces_another_knows_what_was_delivered_out_of_turn() {
+fn replacement_window_keeps_out_of_order_deliveries() {
     let limits = Limits { held: u64::MAX, kept: Some(u64::MAX) };
     let mut old = Window::new(0, limits);
     give(&mut old, 5, true);

@@ -1,11 +1,11 @@
-//! When the sequencer is another one.
+//! Tests of sequencer changes.
 
 use super::*;
 
 #[test]
-fn what_the_dead_sequencer_had_not_ordered_goes_to_the_next_in_order_and_once() {
+fn unordered_messages_go_to_next_sequencer_in_order() {
     let mut g = group(3);
-    // The first message comes back before 1 dies; the others reach nobody.
+    // The first message comes back before 1 crashes; the others are lost.
     cast(&mut g[2], "c1");
     exchange(&mut g, none);
     cast(&mut g[2], "c2");
@@ -27,10 +27,10 @@ fn what_the_dead_sequencer_had_not_ordered_goes_to_the_next_in_order_and_once() 
 }
 
 #[test]
-fn what_some_had_delivered_already_is_delivered_once() {
+fn partly_delivered_message_is_delivered_once() {
     let mut g = group(3);
     cast(&mut g[2], "c1");
-    // 1 orders it, but only 2 gets it before 1 dies.
+    // 1 orders the message, but only 2 receives it before 1 crashes.
     let to_3 = |from: Uuid, to: Uuid, _: &Wire| from == tagged(1) && to == tagged(3);
     exchange(&mut g, to_3);
     g.remove(0);
@@ -44,7 +44,7 @@ fn what_some_had_delivered_already_is_delivered_once() {
 }
 
 #[test]
-fn what_is_forwarded_before_the_view_waits_for_it() {
+fn early_forward_waits_for_its_view() {
     let mut g = group(3);
     g.remove(0);
     g[1].install(view(2, &[2, 3]));
@@ -57,9 +57,9 @@ fn what_is_forwarded_before_the_view_waits_for_it() {
 }
 
 #[test]
-fn what_is_ordered_before_the_view_waits_for_it_behind_what_was_ordered_before() {
+fn early_ordered_message_follows_previous_stream() {
     let mut g = group(3);
-    // 1 leaves: its last message and 2's first one come to 3 in the wrong order.
+    // 1 leaves. Its last message and the first of 2 reach 3 in the wrong order.
     cast(&mut g[0], "a1");
     let last = g[0].sent().remove(0);
     g[1].arrive(1, last.clone());
@@ -76,7 +76,7 @@ fn what_is_ordered_before_the_view_waits_for_it_behind_what_was_ordered_before()
 }
 
 #[test]
-fn what_waits_for_a_view_goes_up_after_the_view() {
+fn held_message_is_delivered_after_the_view() {
     let mut g = group(2);
     g.remove(0);
     let m = Wire { src: Some(tagged(2).into()), ..Wire::multicast(Body::bytes("early")) }
@@ -84,10 +84,10 @@ fn what_waits_for_a_view_goes_up_after_the_view() {
     let mut late = member(3, tagged(3));
     late.install(view(1, &[1, 2, 3]));
     late.arrive(2, m);
-    late.told();
+    late.app_events();
     late.install(view(2, &[2, 3]));
-    let what: Vec<&str> = late
-        .told()
+    let kinds: Vec<&str> = late
+        .app_events()
         .iter()
         .map(|ev| match ev {
             crate::AppEvent::View(_) => "view",
@@ -95,17 +95,17 @@ fn what_waits_for_a_view_goes_up_after_the_view() {
             _ => "other",
         })
         .collect();
-    assert_eq!(what, ["view", "message"]);
+    assert_eq!(kinds, ["view", "message"]);
 }
 
 #[test]
-fn a_sequencer_of_before_a_merge_orders_nothing_any_more() {
+fn sequencer_replaced_by_merge_stops_ordering() {
     let mut g: Vec<Solo> = (1..=4).map(|i| member(i, tagged(i))).collect();
     let (left, right) = (view(1, &[1, 2]), view(1, &[3, 4]));
     for (i, m) in g.iter_mut().enumerate() {
         m.install(Arc::clone(if i < 2 { &left } else { &right }));
     }
-    // 4 has forwarded to 3, which does not hear it before the merge.
+    // 4 forwards to 3, which does not receive the forward before the merge.
     cast(&mut g[3], "d1");
     let forward = g[3].sent().remove(0);
     let members = [1, 2, 3, 4].map(tagged);
@@ -122,7 +122,7 @@ fn a_sequencer_of_before_a_merge_orders_nothing_any_more() {
     for m in &mut g {
         assert_eq!(texts(m), ["d1"]);
     }
-    // 3 may order again one day; what it has of before is delivered and done with.
+    // If 3 becomes the sequencer again, it must not order the forward, which was delivered already.
     g[2].install(view(3, &[3, 4]));
     g[3].install(view(3, &[3, 4]));
     g.drain(..2);
@@ -132,15 +132,15 @@ fn a_sequencer_of_before_a_merge_orders_nothing_any_more() {
 }
 
 #[test]
-fn who_was_excluded_and_comes_back_to_the_same_sequencer_forwards_again() {
+fn reunited_member_forwards_again_to_same_sequencer() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
-    // 1 has excluded 2 when it comes.
+    // 1 has excluded 2 by the time the forward arrives.
     g[1].sent();
-    let parts = [(*view(2, &[1])).clone(), (*view(1, &[1, 2])).clone()];
+    let subgroups = [(*view(2, &[1])).clone(), (*view(1, &[1, 2])).clone()];
     g[0].install(view(2, &[1]));
     let members = [1, 2].map(tagged);
-    let merged = View { subgroups: parts.into(), ..View::new(3, members[0], members) };
+    let merged = View { subgroups: subgroups.into(), ..View::new(3, members[0], members) };
     for m in &mut g {
         m.install(Arc::new(merged.clone()));
     }
@@ -149,13 +149,13 @@ fn who_was_excluded_and_comes_back_to_the_same_sequencer_forwards_again() {
 }
 
 #[test]
-fn a_message_that_its_sender_has_multicast_itself_meanwhile_does_not_come_back_to_it() {
+fn self_ordered_message_is_not_redelivered_to_author() {
     let mut g = group(2);
     let mut m = Wire::multicast(Body::bytes("x"));
     m.hints |= crate::wire::Hints::DONT_LOOPBACK;
     g[1].send(m, None);
     let forward = g[1].sent().remove(0);
-    // 2 orders it itself, alone, and then 1 comes back with what it was sent before.
+    // 2 orders the message itself while alone; then 1 returns and orders the old forward.
     g[1].install(view(2, &[2]));
     g[1].install(view(3, &[1, 2]));
     g[1].sent();
@@ -167,7 +167,7 @@ fn a_message_that_its_sender_has_multicast_itself_meanwhile_does_not_come_back_t
 }
 
 #[test]
-fn without_the_forward_table_what_was_on_its_way_is_lost_and_what_comes_later_is_not() {
+fn without_forward_table_only_in_flight_messages_are_lost() {
     let config = SequencerConfig { flush_forward_table: false, ..SequencerConfig::default() };
     let probe = crate::testing::solo::Probe(Arc::default());
     let layers: Vec<Box<dyn Protocol>> =
@@ -181,13 +181,13 @@ fn without_the_forward_table_what_was_on_its_way_is_lost_and_what_comes_later_is
 }
 
 #[test]
-fn a_sequencer_that_changes_many_times_loses_and_repeats_nothing() {
+fn repeated_sequencer_changes_deliver_exactly_once() {
     let mut g = group(5);
     for n in 0..4u64 {
         for m in &mut g {
             cast(m, "x");
         }
-        // The first one dies with everything that it was sent.
+        // The sequencer crashes, losing all its forwards.
         g.remove(0);
         let left: Vec<u64> = (n + 2..=5).collect();
         for m in &mut g {
@@ -208,17 +208,17 @@ fn a_message_counts_as_unsent_until_it_has_come_back() {
 }
 
 #[test]
-fn what_was_forwarded_to_who_had_excluded_its_sender_does_not_go_before_what_was_lost() {
+fn outdated_forward_does_not_overtake_lost_forwards() {
     let mut g = group(2);
     cast(&mut g[1], "lost");
     g[1].sent();
     g[0].install(view(2, &[1]));
     cast(&mut g[1], "late");
     let late = g[1].sent().remove(0);
-    let parts = [(*view(2, &[1])).clone(), (*view(1, &[1, 2])).clone()];
+    let subgroups = [(*view(2, &[1])).clone(), (*view(1, &[1, 2])).clone()];
     let members = [1, 2].map(tagged);
-    let merged = View { subgroups: parts.into(), ..View::new(3, members[0], members) };
-    // It comes when 1 has the view already, and 2 not yet.
+    let merged = View { subgroups: subgroups.into(), ..View::new(3, members[0], members) };
+    // The forward arrives when 1 has installed the merged view and 2 has not.
     g[0].install(Arc::new(merged.clone()));
     g[0].arrive(2, Wire { src: Some(tagged(2).into()), ..late });
     assert_eq!(gauge(&g[0], "outdated_forwards"), 1);

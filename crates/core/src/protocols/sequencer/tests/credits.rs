@@ -1,4 +1,5 @@
-//! Flow control end to end: what waits is bounded, and who is slow slows the senders down.
+//! Tests of end-to-end flow control: queues are bounded, and a slow receiver slows the senders
+//! down.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::Cluster;
@@ -19,7 +20,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn consumption_pays_the_sequencer_whoever_sent_the_message() {
+fn consumption_returns_credit_to_the_sequencer() {
     let mut c = cluster();
     for fill in 0..250 {
         c.cast(1 + usize::from(fill % 2), 5_000, fill);
@@ -38,13 +39,13 @@ fn consumption_pays_the_sequencer_whoever_sent_the_message() {
 }
 
 #[test]
-fn a_receiver_that_stops_stops_the_senders_and_everything_is_bounded() {
+fn stalled_receiver_blocks_senders_with_bounded_queues() {
     let mut c = cluster();
     c.consuming[2] = false;
     let ops: Vec<_> = (0..4000u32).map(|i| c.cast(1, 1_000, i as u8)).collect();
     c.run(3 * SECOND);
     let sent = ops.iter().filter(|op| c.sent(1, **op)).count() as u64;
-    // One credit at the slow member, one at the sequencer, and the message in line.
+    // One `CREDIT` each at the slow member and at the sequencer, plus the blocked message.
     assert!((150..=210).contains(&sent), "{sent}");
     let here = c.gauge(1, "SEQUENCER", "waiting_bytes");
     assert!((1_900_000..=2_010_000).contains(&here), "{here}");
@@ -59,7 +60,7 @@ fn a_receiver_that_stops_stops_the_senders_and_everything_is_bounded() {
 }
 
 #[test]
-fn a_large_message_in_many_fragments_is_taken_back_whole_or_not_at_all() {
+fn fragmented_message_is_withdrawn_atomically() {
     let mut c = cluster();
     c.consuming[2] = false;
     let before: Vec<_> = (0..300u32).map(|_| c.cast(1, 1_000, 1)).collect();
@@ -78,11 +79,11 @@ fn a_large_message_in_many_fragments_is_taken_back_whole_or_not_at_all() {
 }
 
 #[test]
-fn the_one_in_the_line_of_flow_control_can_be_taken_back_too() {
+fn message_blocked_in_flow_control_can_be_withdrawn() {
     for sender in [0, 1] {
         let mut c = cluster();
         c.consuming[2] = false;
-        // Large ones only, so that the one in line is the first fragment of one.
+        // Only large messages, so that the blocked one is a first fragment.
         let ops: Vec<_> = (0..20u8).map(|i| c.cast(sender, 35_000, i)).collect();
         c.run(SECOND);
         let open: Vec<_> = ops.iter().filter(|op| !c.sent(sender, **op)).copied().collect();
@@ -98,7 +99,7 @@ fn the_one_in_the_line_of_flow_control_can_be_taken_back_too() {
 }
 
 #[test]
-fn whoever_does_not_want_to_wait_is_told_who_limits() {
+fn ordered_try_send_reports_blockers() {
     let mut c = cluster();
     c.consuming[2] = false;
     for i in 0..250u32 {
@@ -137,8 +138,8 @@ fn a_deadline_ends_the_wait_for_the_sequencer() {
 }
 
 #[test]
-fn an_application_that_only_sends_is_not_stuck_behind_itself() {
-    // Everybody sends and nobody reads until all is sent.
+fn sending_before_consuming_does_not_deadlock() {
+    // All members send, and none consumes until all messages are submitted.
     let mut c = cluster();
     c.consuming = [false].repeat(3);
     for i in 0..150u32 {
@@ -156,12 +157,12 @@ fn an_application_that_only_sends_is_not_stuck_behind_itself() {
 }
 
 #[test]
-fn when_the_sequencer_dies_with_full_lines_nothing_is_lost() {
+fn sequencer_crash_with_full_queues_loses_nothing() {
     let mut c = cluster();
     c.consuming[2] = false;
     let ops: Vec<_> = (0..500u32).map(|i| c.cast(1, 1_000, i as u8)).collect();
     c.run(SECOND);
-    // Nothing of the first member's arrives any more.
+    // The first member crashes.
     let dead = c.id(0);
     c.lose = alloc::boxed::Box::new(move |from, to, _| from == dead || to == dead);
     c.install(&[1, 2]);
@@ -173,21 +174,21 @@ fn when_the_sequencer_dies_with_full_lines_nothing_is_lost() {
 }
 
 #[test]
-fn what_waits_for_credit_does_not_leave_in_the_next_view_before_what_begins_anew() {
-    // 1 is cut off from 0, which excludes it; a merge brings it back, with new credit.
+fn blocked_forward_does_not_overtake_the_restart() {
+    // 1 is partitioned from 0, which excludes it. A merge brings it back with new credit.
     let mut c = cluster();
     let (zero, one) = (c.id(0), c.id(1));
     let cut = move |from: Uuid, to: Uuid| [(zero, one), (one, zero)].contains(&(from, to));
     c.lose = alloc::boxed::Box::new(move |from, to, _| cut(from, to));
     let ops: Vec<_> = (0..150u32).map(|i| c.cast(1, 1_000, i as u8)).collect();
     c.run(SECOND);
-    assert!(c.sent(1, ops[0]) && !c.sent(1, ops[149]), "some wait");
+    assert!(c.sent(1, ops[0]) && !c.sent(1, ops[149]), "some sends are blocked");
     let all = [0, 1, 2].map(|i| c.id(i));
     let before = View::new(1, zero, all);
     c.install(&[0, 2]);
-    let parts = [View::new(2, zero, [all[0], all[2]]), before];
+    let subgroups = [View::new(2, zero, [all[0], all[2]]), before];
     c.lose = alloc::boxed::Box::new(|_, _, _| false);
-    c.install_view(&[0, 1, 2], View { subgroups: parts.into(), ..View::new(3, zero, all) });
+    c.install_view(&[0, 1, 2], View { subgroups: subgroups.into(), ..View::new(3, zero, all) });
     c.run(20 * SECOND);
     assert_eq!(c.delivered[2].len(), 150);
     assert!(c.delivered[0] == c.delivered[2] && c.delivered[1] == c.delivered[2]);

@@ -1,10 +1,10 @@
-//! With members of JGroups, which drop what is forwarded to them too early.
+//! Tests with JGroups members, which drop forwards that arrive before their view.
 
 use super::*;
 use crate::testing::solo::{id, view as foreign_view};
 use core::time::Duration;
 
-/// Number `n` of member 2 comes back from member 1 of JGroups.
+/// Feeds `m` the multicast with which JGroups member 1 orders `forward`.
 fn comes_back(m: &mut Solo, forward: &Wire, acknowledged: bool) {
     let (_, seqno, _) = header(forward);
     let h = Sequencer::header(SequencerKind::WrappedBcast, seqno, acknowledged);
@@ -13,7 +13,7 @@ fn comes_back(m: &mut Solo, forward: &Wire, acknowledged: bool) {
 }
 
 #[test]
-fn a_sequencer_of_jgroups_gets_one_message_at_a_time_until_ten_have_come_back() {
+fn jgroups_sequencer_gets_first_ten_forwards_singly() {
     let mut m = member(2, id(2));
     m.install(foreign_view(1, &[1, 2]));
     for _ in 0..12 {
@@ -35,7 +35,7 @@ fn a_sequencer_of_jgroups_gets_one_message_at_a_time_until_ten_have_come_back() 
 }
 
 #[test]
-fn what_does_not_come_back_is_forwarded_again() {
+fn unacknowledged_forward_is_repeated() {
     let mut m = member(2, id(2));
     m.install(foreign_view(1, &[1, 2]));
     cast(&mut m, "x");
@@ -52,7 +52,7 @@ fn what_does_not_come_back_is_forwarded_again() {
 }
 
 #[test]
-fn a_member_of_jgroups_that_waits_is_told_that_it_is_its_message() {
+fn flush_forward_is_ordered_with_flush_ack() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
     let forward = g[1].sent().remove(0);
@@ -65,7 +65,7 @@ fn a_member_of_jgroups_that_waits_is_told_that_it_is_its_message() {
 }
 
 #[test]
-fn one_of_jgroups_that_ordered_before_a_merge_may_be_late() {
+fn late_messages_of_former_jgroups_sequencer_are_delivered() {
     let mut m = member(3, id(3));
     m.install(foreign_view(1, &[1, 3]));
     let ordered = |n| {

@@ -1,4 +1,5 @@
-//! One order for all, exactly once, whatever becomes of the sequencer.
+//! Tests that all members deliver each message once and in the same order, even if the sequencer
+//! changes.
 
 mod changes;
 mod credits;
@@ -12,14 +13,14 @@ use crate::wire::{Body, Message as Wire};
 use alloc::boxed::Box;
 use alloc::string::String;
 
-/// A member with nothing but SEQUENCER.
+/// Creates a member whose only protocol is SEQUENCER.
 fn member(n: u64, local: Uuid) -> Solo {
     let sequencer = Sequencer::new(SequencerConfig::default());
     let probe = crate::testing::solo::Probe(Arc::default());
     Solo::topped(n, local, [Box::new(sequencer) as Box<dyn Protocol>, Box::new(probe)].into())
 }
 
-/// Members of this toolkit, 1 to `n`, in one view.
+/// Creates rgroups members 1 to `n` in one view.
 fn group(n: u64) -> Vec<Solo> {
     let mut all: Vec<Solo> = (1..=n).map(|i| member(i, tagged(i))).collect();
     let members: Vec<u64> = (1..=n).collect();
@@ -38,7 +39,7 @@ fn cast(m: &mut Solo, text: &'static str) {
     m.send(Wire::multicast(Body::bytes(text.as_bytes())), None);
 }
 
-/// What was delivered since the last call, as sender and text.
+/// Returns the sender and text of the messages delivered since the last call.
 fn delivered(m: &mut Solo) -> Vec<(u64, String)> {
     let text = |b: bytes::Bytes| String::from_utf8_lossy(&b).into_owned();
     m.delivered().into_iter().map(|(from, b)| (from.msb >> 32 & 0xffff, text(b))).collect()
@@ -51,7 +52,7 @@ fn texts(m: &mut Solo) -> Vec<String> {
 fn header(m: &Wire) -> (SequencerKind, i64, bool) {
     match m.headers.get(ProtId::SEQUENCER) {
         Some(Header::Sequencer(h)) => (h.kind, h.seqno, h.flush_ack),
-        other => panic!("no header of SEQUENCER: {other:?}"),
+        other => panic!("missing SEQUENCER header: {other:?}"),
     }
 }
 
@@ -65,7 +66,7 @@ fn gauge(m: &Solo, name: &str) -> u64 {
     found.expect("the gauge exists")
 }
 
-/// Nothing is lost.
+/// A loss filter that drops nothing.
 fn none(_: Uuid, _: Uuid, _: &Wire) -> bool {
     false
 }

@@ -1,13 +1,13 @@
-//! While the sequencer stays.
+//! Tests with a single sequencer.
 
 use super::*;
 use crate::OpId;
 use crate::wire::{Encode, Hints};
 
 #[test]
-fn everybody_delivers_in_the_order_of_the_sequencer() {
+fn all_members_deliver_in_sequencer_order() {
     let mut g = group(3);
-    // What 3 and 2 send crosses on the way; what 1 sends while it orders comes after both.
+    // The forwards of 2 and 3 are concurrent; the message of 1 is ordered after them.
     cast(&mut g[2], "c1");
     cast(&mut g[1], "b1");
     cast(&mut g[2], "c2");
@@ -33,8 +33,8 @@ fn a_member_delivers_its_own_message_when_it_comes_back() {
 }
 
 #[test]
-fn the_forwarded_message_is_the_payload_as_jgroups_writes_it() {
-    // "sequencer_forward" of the vectors, with number 1.
+fn forward_payload_matches_jgroups() {
+    // The wire test vector "sequencer_forward", with seqno 1.
     let me = Uuid::new(0xa000_0000_0000_0002, 0xb000_0000_0000_0022);
     let coordinator = Uuid::new(0xa000_0000_0000_0001, 0xb000_0000_0000_0011);
     let mut m = member(2, me);
@@ -54,7 +54,7 @@ fn the_forwarded_message_is_the_payload_as_jgroups_writes_it() {
 }
 
 #[test]
-fn what_asks_for_no_order_and_what_goes_to_one_member_passes_by() {
+fn unordered_multicasts_and_unicasts_bypass_the_sequencer() {
     let mut g = group(2);
     for flags in [Flags::OOB, Flags::NO_TOTAL_ORDER, Flags::NO_RELIABILITY] {
         g[1].send(Wire::multicast(Body::bytes("past")).with_flags(flags), None);
@@ -68,7 +68,7 @@ fn what_asks_for_no_order_and_what_goes_to_one_member_passes_by() {
 }
 
 #[test]
-fn the_sequencer_multicasts_its_own_messages_as_they_are() {
+fn sequencer_multicasts_own_messages_unwrapped() {
     let mut g = group(2);
     cast(&mut g[0], "a1");
     let sent = g[0].sent();
@@ -77,7 +77,7 @@ fn the_sequencer_multicasts_its_own_messages_as_they_are() {
 }
 
 #[test]
-fn messages_in_between_that_are_not_ordered_stay_where_they_belong() {
+fn unordered_message_keeps_its_place_in_a_batch() {
     let mut g = group(2);
     cast(&mut g[0], "a1");
     let ordered = g[0].sent().remove(0);
@@ -89,7 +89,7 @@ fn messages_in_between_that_are_not_ordered_stay_where_they_belong() {
 }
 
 #[test]
-fn who_wants_no_copy_of_its_own_gets_none() {
+fn ordered_message_honours_dont_loopback() {
     let mut g = group(2);
     for i in 0..2 {
         let mut m = Wire::multicast(Body::bytes("x"));
@@ -103,7 +103,7 @@ fn who_wants_no_copy_of_its_own_gets_none() {
 }
 
 #[test]
-fn alone_everything_comes_back_at_once() {
+fn single_member_delivers_ordered_messages_immediately() {
     let mut g = group(1);
     cast(&mut g[0], "a1");
     cast(&mut g[0], "a2");
@@ -111,7 +111,7 @@ fn alone_everything_comes_back_at_once() {
 }
 
 #[test]
-fn a_call_ends_when_its_message_leaves() {
+fn ordered_send_completes_when_forwarded() {
     let mut g = group(2);
     for m in &mut g {
         m.send(Wire::multicast(Body::bytes("x")), Some(OpId(1)));
@@ -120,7 +120,7 @@ fn a_call_ends_when_its_message_leaves() {
 }
 
 #[test]
-fn nothing_that_a_sequencer_can_send_does_harm() {
+fn malformed_ordered_messages_are_dropped() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
     let forward = g[1].sent().remove(0);
@@ -139,11 +139,11 @@ fn nothing_that_a_sequencer_can_send_does_harm() {
         g[1].arrive(1, m.with_header(ProtId::SEQUENCER, Sequencer::header(kind, 1, true)));
     }
     assert_eq!(delivered(&mut g[1]), []);
-    // A sequencer that names a stranger as the sender, or one that is ordered twice.
-    let stranger = Wire { src: Some(tagged(9).into()), ..Wire::default() }
+    // The sequencer names a non-member as the author, or orders a message repeatedly.
+    let non_member = Wire { src: Some(tagged(9).into()), ..Wire::default() }
         .with_header(ProtId::SEQUENCER, Sequencer::header(SequencerKind::WrappedBcast, 1, false));
     for (inner, times) in
-        [(stranger.clone(), 1), (Wire { src: Some(tagged(2).into()), ..stranger }, 3)]
+        [(non_member.clone(), 1), (Wire { src: Some(tagged(2).into()), ..non_member }, 3)]
     {
         let mut bytes = Vec::new();
         inner.encode(&mut bytes);
@@ -158,7 +158,7 @@ fn nothing_that_a_sequencer_can_send_does_harm() {
 }
 
 #[test]
-fn a_stopped_stack_owes_nobody() {
+fn stop_clears_tokens_and_forward_table() {
     let mut g = group(3);
     g[2].send(Wire::multicast(Body::bytes("x")), Some(OpId(1)));
     let now = g[2].now;

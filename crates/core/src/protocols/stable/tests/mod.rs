@@ -1,4 +1,4 @@
-//! Agreement on stable messages: votes, views, volume, time, suspension.
+//! Tests of STABLE: votes, views, reports by volume and by time, and suspension.
 
 mod reference;
 
@@ -67,9 +67,9 @@ fn vote(v: &View, d: &[(u64, i64, i64)]) -> wire::Message {
     m
 }
 
-/// The last stability that went down, below the layers.
+/// Returns the last stability vector that reached the bottom of the stack.
 fn agreed(s: &Solo) -> Option<Digest> {
-    let seen = s.below.lock().expect("no test panics while it holds this");
+    let seen = s.below.lock().expect("the lock is not poisoned");
     seen.iter().rev().find_map(|(_, e)| match e {
         Event::Stability(StabilityEvent::Stable(d)) => Some(d.clone()),
         _ => None,
@@ -77,7 +77,7 @@ fn agreed(s: &Solo) -> Option<Digest> {
 }
 
 #[test]
-fn after_max_bytes_everybody_reports_once_and_every_window_is_emptied() {
+fn max_bytes_triggers_one_report_and_a_purge() {
     let mut g = group(&[1, 2, 3], &volume(400_000));
     for _ in 0..4 {
         g[0].send(payload(100_000), None);
@@ -91,7 +91,7 @@ fn after_max_bytes_everybody_reports_once_and_every_window_is_emptied() {
 }
 
 #[test]
-fn below_max_bytes_nobody_reports() {
+fn no_report_below_max_bytes() {
     let mut g = group(&[1, 2], &volume(400_001));
     for _ in 0..4 {
         g[0].send(payload(100_000), None);
@@ -113,7 +113,7 @@ fn a_sender_without_loopback_counts_its_own_bytes() {
 }
 
 #[test]
-fn the_least_delivered_is_stable_and_the_highest_received_is_told() {
+fn vector_has_min_delivered_and_max_received() {
     let v = view(1, &[1, 2, 3]);
     let mut a = member_of(1, &v, &volume(1));
     a.send(payload(1), None);
@@ -122,12 +122,12 @@ fn the_least_delivered_is_stable_and_the_highest_received_is_told() {
     let d = agreed(&a).expect("all have voted");
     assert_eq!(d, digest(&[(1, 1, 12), (2, 0, 3), (3, 0, 5)]));
     let sent = a.sent();
-    let result = sent.iter().find(|m| header(m).is_some()).expect("it is multicast");
+    let result = sent.iter().find(|m| header(m).is_some()).expect("the result is sent");
     assert_eq!((result.flags.bits(), result.dest.is_none()), (0x55, true));
 }
 
 #[test]
-fn votes_of_another_view_of_strangers_and_of_those_who_voted_are_ignored() {
+fn stale_foreign_and_malformed_votes_are_ignored() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(0));
     let d = [(1, 0, 0), (2, 0, 0)];
@@ -144,7 +144,7 @@ fn votes_of_another_view_of_strangers_and_of_those_who_voted_are_ignored() {
 }
 
 #[test]
-fn a_repeated_vote_does_not_count_twice_but_makes_the_coordinator_vote() {
+fn repeated_vote_counts_once_and_prompts_the_coordinator() {
     let v = view(1, &[1, 2, 3]);
     let mut a = member_of(1, &v, &volume(0));
     let d = [(1, 0, 0), (2, 0, 0), (3, 0, 0)];
@@ -155,7 +155,7 @@ fn a_repeated_vote_does_not_count_twice_but_makes_the_coordinator_vote() {
 }
 
 #[test]
-fn whoever_repeats_a_vote_is_sent_the_last_result_again() {
+fn repeated_vote_resends_the_last_result() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(1));
     a.arrive(2, vote(&v, &[(1, 0, 0), (2, 0, 0)]));
@@ -166,8 +166,8 @@ fn whoever_repeats_a_vote_is_sent_the_last_result_again() {
     a.sent();
     a.arrive(2, vote(&v, &[(1, 1, 1), (2, 0, 0)]));
     let sent = a.sent();
-    let again = sent.iter().find(|m| header(m).is_some()).expect("the result goes out again");
-    assert_eq!(again.dest, Some(id(2).into()));
+    let resent = sent.iter().find(|m| header(m).is_some()).expect("the result is resent");
+    assert_eq!(resent.dest, Some(id(2).into()));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_new_view_begins_a_new_round() {
 }
 
 #[test]
-fn while_suspended_nobody_reports_or_votes_and_it_ends_by_itself() {
+fn suspension_blocks_votes_until_it_expires() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
     a.event_down(Event::Stability(StabilityEvent::SuspendStable(
@@ -208,7 +208,7 @@ fn while_suspended_nobody_reports_or_votes_and_it_ends_by_itself() {
 }
 
 #[test]
-fn reports_go_on_when_the_last_reason_against_them_is_gone() {
+fn reports_resume_after_the_last_suspension_ends() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
     let (first, second) = (Suspension::State(id(2)), Suspension::State(id(3)));
@@ -238,7 +238,7 @@ fn resuming_starts_from_scratch() {
 }
 
 #[test]
-fn alone_in_the_group_a_member_purges_without_a_message() {
+fn sole_member_purges_without_sending() {
     let mut g = group(&[1], &volume(100));
     g[0].send(payload(100), None);
     assert_eq!(gauge(&g[0], "size_of_all_messages"), 0);
@@ -252,7 +252,7 @@ fn reports_by_time_are_spread_around_the_average() {
     let mut b = member_of(2, &v, &config);
     b.run(Duration::from_secs(50 * 2000));
     let reports = b.sent().iter().filter(|m| header(m).is_some()).count();
-    assert!((1900..=2100).contains(&reports), "{reports} in 2000 average times");
+    assert!((1900..=2100).contains(&reports), "{reports} in 2000 average intervals");
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn a_lost_report_by_volume_is_repeated() {
 }
 
 #[test]
-fn with_every_result_lost_memory_stays_bounded_and_then_falls() {
+fn memory_stays_bounded_while_results_are_lost() {
     let reliable = Nakack2Config { retain_limit: ByteSize(50_000), ..Nakack2Config::default() };
     let config =
         StableConfig { desired_avg_gossip: Duration::from_secs(2), max_bytes: ByteSize(10_000) };
@@ -312,14 +312,14 @@ fn with_every_result_lost_memory_stays_bounded_and_then_falls() {
 }
 
 #[test]
-fn the_gauge_names_who_holds_back_and_who_is_waited_for() {
+fn gauge_names_lagging_members_and_missing_votes() {
     let v = view(1, &[1, 2, 3]);
     let mut a = member_of(1, &v, &volume(1));
     a.send(payload(1), None);
     a.arrive(2, vote(&v, &[(1, 1, 1), (2, 7, 7), (3, 0, 0)]));
     let ask = |a: &Solo| match a.ask(|reply| Query::Stability(reply)) {
         Some(s) => s,
-        _ => panic!("STABLE answers"),
+        _ => panic!("no reply from STABLE"),
     };
     assert_eq!(ask(&a).waiting_for, [id(3)]);
     a.arrive(3, vote(&v, &[(1, 0, 0), (2, 7, 7), (3, 0, 0)]));

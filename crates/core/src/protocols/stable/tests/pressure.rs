@@ -1,4 +1,4 @@
-//! Stability that is lost stops the senders instead of filling memory (BEHAVIOURS B01).
+//! B01: the loss of STABLE messages blocks the senders instead of exhausting memory.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{
@@ -14,10 +14,10 @@ use alloc::boxed::Box;
 const ROUND: u64 = 20_000;
 const CREDITS: u64 = 20_000;
 const OWN_LIMIT: u64 = 3 * ROUND + 2 * CREDITS;
-/// INVARIANTS F1 for three members.
+/// The memory bound of invariant F1 for three members, in bytes.
 const CEILING: u64 = 4 * ROUND * 4 + CREDITS * 3;
 
-/// Members 0, 1 and 2, of which 0 is coordinator.
+/// Returns a cluster of members 0, 1 and 2, with 0 as the coordinator.
 fn trio() -> Cluster {
     let stable =
         StableConfig { desired_avg_gossip: Duration::from_secs(5), max_bytes: ByteSize(ROUND) };
@@ -53,7 +53,7 @@ fn kind(m: &wire::Message) -> Option<StableKind> {
     }
 }
 
-/// The network loses every result, and every second report.
+/// Makes the network drop every result and every second report.
 fn lose_stability(c: &mut Cluster) {
     let mut reports = 0u32;
     c.lose = Box::new(move |_, _, m| match kind(m) {
@@ -66,53 +66,54 @@ fn lose_stability(c: &mut Cluster) {
     });
 }
 
-/// Bytes of multicasts that `i` holds.
+/// Returns the bytes of multicasts that member `i` retains.
 fn held(c: &Cluster, i: usize) -> u64 {
-    let answers = c.members[i].ask(|reply| Query::Windows(reply));
-    let Some(list) = answers else { panic!("the windows answer") };
+    let windows = c.members[i].ask(|reply| Query::Windows(reply));
+    let Some(list) = windows else { panic!("no reply to the windows query") };
     let multicast = |g: &&WindowGauge| g.kind == WindowKind::Multicast;
     list.iter().filter(multicast).map(|g| g.bytes).sum()
 }
 
-/// Everybody sends 300 multicasts of 1000 bytes, and stability is lost for a minute.
-fn a_bad_minute(c: &mut Cluster) -> u64 {
+/// Lets each member send 300 multicasts of 1000 bytes during one minute without stability. Returns
+/// the peak bytes retained by any member.
+fn run_without_stability(c: &mut Cluster) -> u64 {
     lose_stability(c);
-    let mut most = 0;
+    let mut peak = 0;
     for _ in 0..300 {
         for i in 0..3 {
             c.cast(i, 1000, i as u8);
         }
         c.run(Duration::from_millis(200));
-        most = (0..3).map(|i| held(c, i)).max().unwrap_or(0).max(most);
+        peak = (0..3).map(|i| held(c, i)).max().unwrap_or(0).max(peak);
     }
     c.lose = Box::new(|_, _, _| false);
-    most
+    peak
 }
 
 #[test]
 fn while_stability_is_lost_memory_stays_below_its_ceiling() {
     let mut c = trio();
-    let most = a_bad_minute(&mut c);
-    assert!(most <= CEILING, "{most} bytes are above {CEILING}");
+    let peak = run_without_stability(&mut c);
+    assert!(peak <= CEILING, "{peak} bytes are above {CEILING}");
 }
 
 #[test]
-fn when_stability_is_back_everything_is_delivered_and_nothing_is_held() {
+fn restored_stability_delivers_and_purges_everything() {
     let mut c = trio();
-    a_bad_minute(&mut c);
+    run_without_stability(&mut c);
     c.run(Duration::from_secs(20));
     assert_eq!([0, 1, 2].map(|i| c.delivered[i].len()), [900; 3]);
     assert_eq!([0, 1, 2].map(|i| held(&c, i)), [0; 3]);
 }
 
 #[test]
-fn a_member_that_never_votes_stops_the_sender_and_is_named() {
+fn member_that_never_votes_is_reported_as_blocker() {
     let mut c = trio();
     let hung = c.id(2);
     c.lose = Box::new(move |from, _, m| from == hung && kind(m).is_some());
-    let calls: Vec<_> = (0..200).map(|_| c.cast(0, 1000, 1)).collect();
+    let ops: Vec<_> = (0..200).map(|_| c.cast(0, 1000, 1)).collect();
     c.run(Duration::from_secs(3));
-    let waiting = calls.iter().filter(|op| !c.sent(0, **op)).count();
+    let waiting = ops.iter().filter(|op| !c.sent(0, **op)).count();
     assert_eq!(waiting, 200 - (OWN_LIMIT / 1000) as usize);
     assert!(!c.blocked[0].is_empty());
     assert!(c.blocked[0].iter().all(|(_, by)| *by == [hung]), "{:?}", c.blocked[0]);
@@ -127,16 +128,16 @@ fn messages_exempt_from_flow_control_wait_too() {
         let m = wire::Message::multicast(Body::bytes(alloc::vec![0; 1000]));
         c.send(0, m.with_flags(Flags::NO_FC))
     };
-    let calls: Vec<_> = (0..200).map(|_| exempt(&mut c)).collect();
+    let ops: Vec<_> = (0..200).map(|_| exempt(&mut c)).collect();
     c.run(Duration::from_secs(3));
-    assert_eq!(calls.iter().filter(|op| c.sent(0, **op)).count() as u64, OWN_LIMIT / 1000);
+    assert_eq!(ops.iter().filter(|op| c.sent(0, **op)).count() as u64, OWN_LIMIT / 1000);
     c.lose = Box::new(|_, _, _| false);
     c.run(Duration::from_secs(60));
-    assert!(calls.iter().all(|op| c.sent(0, *op)));
+    assert!(ops.iter().all(|op| c.sent(0, *op)));
 }
 
 #[test]
-fn trying_while_the_own_window_is_full_would_block() {
+fn try_send_on_a_full_send_window_would_block() {
     let mut c = trio();
     let hung = c.id(2);
     c.lose = Box::new(move |from, _, m| from == hung && kind(m).is_some());
@@ -151,7 +152,7 @@ fn trying_while_the_own_window_is_full_would_block() {
 }
 
 #[test]
-fn small_messages_fill_the_own_window_and_are_reported_alike() {
+fn small_messages_cost_the_same_in_window_and_reports() {
     let mut c = trio();
     for _ in 0..4000 {
         c.cast(1, 1, 1);
@@ -161,10 +162,10 @@ fn small_messages_fill_the_own_window_and_are_reported_alike() {
 }
 
 #[test]
-fn a_report_that_falls_into_a_suspension_is_made_after_it() {
+fn report_due_during_a_suspension_is_sent_afterwards() {
     use crate::types::suspensions::Suspension;
     let mut c = trio();
-    // No report of another member reminds the coordinator of its own.
+    // Drop all reports, so that none from another member triggers the coordinator's own.
     c.lose = Box::new(|_, _, m| kind(m).is_some());
     c.members[0].event_down(Event::Stability(StabilityEvent::SuspendStable(
         Suspension::View,

@@ -1,4 +1,4 @@
-//! Reports and results that refer to the view: what they build on, and what loss does to them.
+//! Tests of the reference format: delta bases and recovery from loss.
 
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::stable::*;
@@ -13,11 +13,11 @@ use bytes::Bytes;
 use core::cell::Cell;
 
 fn member(n: u64, local: Uuid, v: &Arc<View>) -> Solo {
-    member_that_reports(Duration::ZERO, n, local, v)
+    periodic_member(Duration::ZERO, n, local, v)
 }
 
-/// By volume, and every so often by time.
-fn member_that_reports(every: Duration, n: u64, local: Uuid, v: &Arc<View>) -> Solo {
+/// Returns a member that reports by volume and, on average, once per `every`.
+fn periodic_member(every: Duration, n: u64, local: Uuid, v: &Arc<View>) -> Solo {
     let reliable = Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() };
     let config = StableConfig { desired_avg_gossip: every, max_bytes: ByteSize(1000) };
     let layers: [Box<dyn Protocol>; 3] = [
@@ -62,13 +62,13 @@ fn payload(m: &wire::Message) -> Option<StablePayload> {
     StablePayload::from_bytes(m.body.as_bytes()?.clone()).ok()
 }
 
-/// Member 0 multicasts enough for everybody to report.
+/// Multicasts enough bytes from member 0 to make all members report.
 fn cast(g: &mut [Solo]) {
     g[0].send(wire::Message::multicast(Body::bytes(alloc::vec![7u8; 1000])), None);
 }
 
-/// What travelled under STABLE's header while `cast` was agreed on.
-fn a_round(g: &mut [Solo]) -> Vec<wire::Message> {
+/// Runs one stability round and returns the STABLE messages exchanged.
+fn run_round(g: &mut [Solo]) -> Vec<wire::Message> {
     let mut seen = Vec::new();
     cast(g);
     exchange(g, |_, _, m| {
@@ -80,7 +80,7 @@ fn a_round(g: &mut [Solo]) -> Vec<wire::Message> {
     seen
 }
 
-fn said(v: &View, by: Uuid, kind: StableKind, bytes: Bytes) -> wire::Message {
+fn stable_message(v: &View, by: Uuid, kind: StableKind, bytes: Bytes) -> wire::Message {
     let mut m = form::by_reference(v.coordinator(), kind, v, bytes);
     m.src = Some(by.into());
     m
@@ -93,34 +93,34 @@ fn pairs(list: &[(i64, i64)]) -> Vec<SeqnoPair> {
 }
 
 #[test]
-fn the_first_report_of_a_view_is_whole_and_later_ones_say_what_changed() {
+fn first_report_is_full_and_later_ones_are_deltas() {
     let mut g = group(3);
-    a_round(&mut g);
+    run_round(&mut g);
     assert!(g[1..].iter().all(|m| gauge(m, "whole_reports_sent") == 1));
-    let second = a_round(&mut g);
+    let second = run_round(&mut g);
     assert!(g[1..].iter().all(|m| gauge(m, "delta_reports_sent") == 1));
     let of_report = |m: &wire::Message| match payload(m) {
         Some(StablePayload::Report(c)) => Some((c.base(), c.changed())),
         _ => None,
     };
     let reports: Vec<_> = second.iter().filter_map(of_report).collect();
-    assert_eq!(reports, [(1, 1), (1, 1)], "both build on vector 1, and one sender was active");
+    assert_eq!(reports, [(1, 1), (1, 1)], "both use base 1, with one active sender");
     assert!(g.iter().all(|m| gauge(m, "num_kept_messages") == 0));
 }
 
 #[test]
-fn everything_goes_to_one_member_without_a_number() {
+fn reference_format_uses_unreliable_unicasts() {
     let mut g = group(3);
-    for m in a_round(&mut g) {
+    for m in run_round(&mut g) {
         assert!(m.dest.is_some() && m.has(Flags::NO_RELIABILITY), "{m:?}");
         assert!(payload(&m).is_some());
     }
 }
 
 #[test]
-fn a_view_with_one_member_of_jgroups_uses_its_form() {
+fn jgroups_member_forces_the_jgroups_format() {
     let java = Uuid::new(0x4000, 9);
-    assert!(!capabilities::refers_to_views(java));
+    assert!(!capabilities::has_reference_digests(java));
     let all = [tagged(1), tagged(2), java];
     let v = view(1, &all);
     let mut a = member(1, tagged(1), &v);
@@ -131,14 +131,14 @@ fn a_view_with_one_member_of_jgroups_uses_its_form() {
         b.arrive(1, m);
     }
     let sent = b.sent();
-    let report = sent.iter().find(|m| kind(m).is_some()).expect("it reports");
+    let report = sent.iter().find(|m| kind(m).is_some()).expect("a report is sent");
     assert!(matches!(&report.body, Body::Object(Some(o)) if matches!(**o, Object::Digest { .. })));
 }
 
 #[test]
-fn who_missed_the_last_vector_builds_on_the_one_before_and_is_told_on_that() {
+fn member_that_missed_a_vector_uses_the_previous_base() {
     let mut g = group(3);
-    a_round(&mut g);
+    run_round(&mut g);
     let (third, second_at_third) = (tagged(3), Cell::new(0));
     cast(&mut g);
     exchange(&mut g, |_, to, m| {
@@ -147,41 +147,40 @@ fn who_missed_the_last_vector_builds_on_the_one_before_and_is_told_on_that() {
         lost
     });
     assert_eq!(second_at_third.get(), 1);
-    let seen = a_round(&mut g);
+    let seen = run_round(&mut g);
     let to_third = seen.iter().filter(|m| m.dest == Some(third.into()));
-    let told: Vec<_> = to_third
+    let results: Vec<_> = to_third
         .filter_map(|m| match payload(m)? {
             StablePayload::Vector { number, changes } => Some((number, changes.base())),
             StablePayload::Report(_) => None,
         })
         .collect();
-    assert_eq!(told, [(3, 1)]);
+    assert_eq!(results, [(3, 1)]);
     assert_eq!(gauge(&g[0], "stable_discarded_unknown_base"), 0);
     assert_eq!(gauge(&g[2], "num_kept_messages"), 0);
 }
 
 #[test]
-fn who_missed_two_vectors_is_told_the_last_and_goes_on_from_there() {
+fn member_that_missed_two_vectors_is_resent_the_last() {
     let mut g = group(3);
-    a_round(&mut g);
+    run_round(&mut g);
     let third = tagged(3);
     for _ in 0..2 {
         cast(&mut g);
         exchange(&mut g, |_, to, m| to == third && kind(m) == Some(StableKind::Stability));
     }
-    a_round(&mut g);
+    run_round(&mut g);
     assert_eq!(gauge(&g[0], "stable_discarded_unknown_base"), 1);
     pass_time(&mut g, Duration::from_secs(3), |_, _, _| false);
     assert!(g.iter().all(|m| gauge(m, "num_kept_messages") == 0));
 }
 
 #[test]
-fn no_loss_makes_later_messages_wrong() {
+fn loss_never_corrupts_later_deltas() {
     for seed in 0..20 {
         let v = view(1, &[1, 2, 3, 4].map(tagged));
         let every = Duration::from_secs(5);
-        let mut g: Vec<Solo> =
-            (1..=4).map(|i| member_that_reports(every, i, tagged(i), &v)).collect();
+        let mut g: Vec<Solo> = (1..=4).map(|i| periodic_member(every, i, tagged(i), &v)).collect();
         let mut rng = Rng::new(seed);
         for _ in 0..40 {
             let by = rng.below(4) as usize;
@@ -201,13 +200,13 @@ fn no_loss_makes_later_messages_wrong() {
 }
 
 #[test]
-fn what_fits_no_view_or_is_of_later_is_counted_and_nothing_else() {
+fn invalid_and_unknown_payloads_are_only_counted() {
     let mut g = group(3);
     let v = view(1, &[tagged(1), tagged(2), tagged(3)]);
     let a = &mut g[0];
     let report =
         |list: &[(i64, i64)]| StablePayload::Report(Changes::full(&pairs(list))).to_bytes();
-    let gossip = |bytes| said(&v, tagged(2), StableKind::Gossip, bytes);
+    let gossip = |bytes| stable_message(&v, tagged(2), StableKind::Gossip, bytes);
     a.arrive(2, gossip(report(&[(0, 0), (0, 0)])));
     a.arrive(2, gossip(Bytes::from_static(&[2, 0])));
     assert_eq!(gauge(a, "stable_discarded_malformed"), 2);
@@ -215,7 +214,7 @@ fn what_fits_no_view_or_is_of_later_is_counted_and_nothing_else() {
     assert_eq!(gauge(a, "stable_discarded_unknown_payload"), 1);
     let unknown = view(2, &[tagged(1), tagged(2), tagged(3)]);
     let of_another = report(&[(0, 0), (0, 0), (0, 0)]);
-    a.arrive(2, said(&unknown, tagged(2), StableKind::Gossip, of_another.clone()));
+    a.arrive(2, stable_message(&unknown, tagged(2), StableKind::Gossip, of_another.clone()));
     assert_eq!(gauge(a, "stable_discarded_view_mismatch"), 1);
     assert_eq!(gauge(a, "num_votes"), 0);
     a.arrive(2, gossip(of_another));
@@ -223,10 +222,10 @@ fn what_fits_no_view_or_is_of_later_is_counted_and_nothing_else() {
 }
 
 #[test]
-fn who_asks_for_what_is_stable_is_told_the_vector_now_and_then() {
+fn replies_to_stale_requests_are_rate_limited() {
     let mut g = group(3);
-    a_round(&mut g);
-    // Each names another unsent number too, so that none is a duplicate.
+    run_round(&mut g);
+    // Each request also names a different unsent sequence number, so that none is a duplicate.
     let ask = |n: i64| {
         let list: SeqnoList = [1, 100 + n].into_iter().collect();
         let header = Header::NakAck(NakAckHeader::XmitReq(Some(tagged(1).into())));
@@ -235,13 +234,13 @@ fn who_asks_for_what_is_stable_is_told_the_vector_now_and_then() {
         m.src = Some(tagged(2).into());
         m
     };
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     for n in 0..100 {
         g[0].arrive(2, ask(n));
-        answers.extend(g[0].sent());
+        replies.extend(g[0].sent());
     }
-    assert_eq!(answers.len(), 1, "within half a second one answer");
-    assert!(matches!(payload(&answers[0]), Some(StablePayload::Vector { number: 1, .. })));
+    assert_eq!(replies.len(), 1, "at most one reply per half second");
+    assert!(matches!(payload(&replies[0]), Some(StablePayload::Vector { number: 1, .. })));
     assert_eq!(gauge(&g[0], "asked_for_stable"), 100);
 }
 
@@ -249,7 +248,7 @@ fn who_asks_for_what_is_stable_is_told_the_vector_now_and_then() {
 fn only_the_coordinator_keeps_a_digest() {
     let mut g = group(3);
     for _ in 0..3 {
-        a_round(&mut g);
+        run_round(&mut g);
     }
     let kept = |name| g.iter().map(|m| gauge(m, name)).collect::<Vec<_>>();
     assert_eq!(kept("retained_digests"), [1, 0, 0]);

@@ -1,4 +1,5 @@
-//! What travels, and what a provider waits for. That the cut is exact is shown on the simulator.
+//! Tests of STATE_TRANSFER messages and of the conditions that delay a cut. The simulator verifies
+//! that cuts are exact.
 
 mod stream;
 
@@ -41,7 +42,7 @@ fn message(
     Dialect::Whole.message(to, kind, digest, None, body)
 }
 
-/// A member among Java members 1, 2 and 3.
+/// Creates member 1 in a view of members 1, 2 and 3, all with JGroups identities.
 fn member() -> Solo {
     let mut m = Solo::topped(1, id(1), layers());
     m.install(view(1, &[1, 2, 3]));
@@ -62,19 +63,19 @@ fn state_header(m: &wire::Message) -> Option<&StateTransferHeader> {
 }
 
 fn fetched(m: &mut Solo) -> Option<Result<Option<FetchedState>, StateFailure>> {
-    m.told().into_iter().find_map(|ev| match ev {
+    m.app_events().into_iter().find_map(|ev| match ev {
         AppEvent::StateFetched { op: OP, result } => Some(result),
         _ => None,
     })
 }
 
-fn asked(m: &mut Solo) -> Vec<(u64, Uuid)> {
+fn requests(m: &mut Solo) -> Vec<(u64, Uuid)> {
     m.stack.end_turn(m.now);
     let request = |ev| match ev {
         AppEvent::StateRequested { request, by } => Some((request, by)),
         _ => None,
     };
-    m.told().into_iter().filter_map(request).collect()
+    m.app_events().into_iter().filter_map(request).collect()
 }
 
 fn request(digest: Option<&Digest>) -> wire::Message {
@@ -105,11 +106,11 @@ fn digest_of(entries: &[(u64, i64)]) -> Digest {
 }
 
 #[test]
-fn a_java_member_is_asked_as_java_asks() {
+fn state_request_to_jgroups_has_jgroups_format() {
     let mut m = member();
     fetch(&mut m, None);
     let sent = m.sent();
-    let req = sent.iter().find(|m| state_header(m).is_some()).expect("a question");
+    let req = sent.iter().find(|m| state_header(m).is_some()).expect("a request");
     assert_eq!(req.dest.as_ref().and_then(wire::Address::uuid), Some(id(2)));
     assert_eq!(req.flags, Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER);
     assert_eq!(req.body, Body::Empty);
@@ -118,18 +119,18 @@ fn a_java_member_is_asked_as_java_asks() {
 }
 
 #[test]
-fn a_member_of_this_toolkit_is_told_what_the_application_has() {
+fn state_request_to_rgroups_carries_digest() {
     let mut m = Solo::topped(1, tagged(1), layers());
     let members: Vec<Uuid> = [tagged(1), tagged(2)].into();
     m.install(Arc::new(View::new(1, tagged(1), members)));
     fetch(&mut m, None);
     let sent = m.sent();
-    let told = sent.iter().find_map(state_header).and_then(|h| h.digest.as_ref());
-    assert_eq!(told.map(|d| d.entries.len()), Some(2));
+    let digest = sent.iter().find_map(state_header).and_then(|h| h.digest.as_ref());
+    assert_eq!(digest.map(|d| d.entries.len()), Some(2));
 }
 
 #[test]
-fn what_the_state_contains_is_left_out_and_what_follows_is_not() {
+fn only_messages_after_the_state_are_delivered() {
     let mut m = member();
     fetch(&mut m, None);
     m.arrive_all(2, [numbered(1, "in"), numbered(2, "in"), numbered(3, "after")]);
@@ -137,7 +138,7 @@ fn what_the_state_contains_is_left_out_and_what_follows_is_not() {
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 2), (3, 1)]), Some("state")));
     m.arrive_all(3, [numbered(1, "in"), numbered(2, "after")]);
     let mut seen = Vec::new();
-    for ev in m.told() {
+    for ev in m.app_events() {
         match ev {
             AppEvent::StateFetched { result: Ok(Some(f)), .. } => {
                 assert_eq!(f.provider, id(2));
@@ -153,7 +154,7 @@ fn what_the_state_contains_is_left_out_and_what_follows_is_not() {
 }
 
 #[test]
-fn an_answer_that_lacks_what_was_delivered_is_asked_for_again() {
+fn stale_state_is_requested_again() {
     let mut m = member();
     m.arrive(3, numbered(1, "read already"));
     assert_eq!(m.delivered().len(), 1);
@@ -162,14 +163,14 @@ fn an_answer_that_lacks_what_was_delivered_is_asked_for_again() {
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 0), (3, 0)]), Some("old")));
     assert!(fetched(&mut m).is_none());
     m.run(SECOND);
-    assert!(m.sent().iter().any(|m| state_header(m).is_some()), "it is asked again");
+    assert!(m.sent().iter().any(|m| state_header(m).is_some()), "the request is repeated");
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 0), (3, 1)]), Some("new")));
-    let got = fetched(&mut m).expect("it ends").expect("a state").expect("a state");
+    let got = fetched(&mut m).expect("the fetch ends").expect("a state").expect("a state");
     assert_eq!(got.state, Some(Bytes::from_static(b"new")));
 }
 
 #[test]
-fn the_exception_of_a_java_member_is_told_in_its_words() {
+fn jgroups_exception_message_is_reported() {
     let mut m = member();
     fetch(&mut m, Some(id(3)));
     let exception = "000001001f6a6176612e6c616e672e496c6c6567616c5374617465457863657074696f6e\
@@ -179,22 +180,22 @@ fn the_exception_of_a_java_member_is_told_in_its_words() {
         exception.bytes().filter_map(|b| char::from(b).to_digit(16)).map(|d| d as u8).collect();
     let bytes: Vec<u8> = digits.chunks(2).map(|d| d[0] << 4 | d[1]).collect();
     m.arrive(3, message(id(1), StreamingKind::Failure, None, Body::bytes(bytes)).wire);
-    let failure = fetched(&mut m).expect("it ends").expect_err("no state");
+    let failure = fetched(&mut m).expect("the fetch ends").expect_err("no state");
     assert_eq!(failure.tried[0].outcome, StateOutcome::Refused("boom".into()));
 }
 
 #[test]
-fn the_answer_carries_the_digest_of_the_cut() {
+fn response_carries_the_digest_of_the_cut() {
     let mut m = member();
     m.arrive_all(3, [numbered(1, "a"), numbered(2, "b")]);
     m.arrive(2, request(None));
-    let [(request, by)] = asked(&mut m)[..] else { panic!("one request") };
+    let [(request, by)] = requests(&mut m)[..] else { panic!("one request") };
     m.arrive(3, numbered(3, "after the cut"));
     let answer = StateAnswer::Whole(Some(Bytes::from_static(b"ab")));
     let answer = AnswerState { op: Some(OP), request, to: by, answer };
     m.stack.submit(m.now, Command::AnswerState(answer));
     let sent = m.sent();
-    let rsp = sent.iter().find(|m| state_header(m).is_some()).expect("an answer");
+    let rsp = sent.iter().find(|m| state_header(m).is_some()).expect("a response");
     assert_eq!(
         (rsp.flags, rsp.body.as_bytes().map(|b| &b[..])),
         (Flags::empty(), Some(&b"ab"[..]))
@@ -202,43 +203,46 @@ fn the_answer_carries_the_digest_of_the_cut() {
     let digest = state_header(rsp).and_then(|h| h.digest.as_ref()).and_then(Digest::from_wire);
     assert_eq!(digest.and_then(|d| d.get(id(3))).map(|p| p.delivered), Some(2));
     let resolved = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OP, .. });
-    assert!(m.told().iter().any(resolved), "whoever waits is told that it left");
+    assert!(
+        m.app_events().iter().any(resolved),
+        "the operation is resolved once the state is sent"
+    );
 }
 
 #[test]
-fn a_message_that_has_arrived_in_part_is_waited_for() {
+fn cut_waits_for_partially_received_message() {
     let mut m = member();
     m.arrive(3, fragment(1, 0, 2));
     m.arrive(2, request(None));
-    assert_eq!(asked(&mut m), []);
+    assert_eq!(requests(&mut m), []);
     m.arrive(3, fragment(2, 1, 2));
-    assert_eq!(asked(&mut m), [(1, id(2))]);
+    assert_eq!(requests(&mut m), [(1, id(2))]);
 }
 
 #[test]
-fn the_wait_for_messages_ends_by_time() {
+fn wait_for_partial_message_times_out() {
     let mut m = member();
     m.arrive(3, fragment(1, 0, 2));
     m.arrive(2, request(None));
     m.run(4 * SECOND);
-    assert_eq!(asked(&mut m), []);
+    assert_eq!(requests(&mut m), []);
     m.run(2 * SECOND);
-    assert_eq!(asked(&mut m), [(1, id(2))]);
+    assert_eq!(requests(&mut m), [(1, id(2))]);
 }
 
 #[test]
-fn who_waits_for_a_state_gives_none_before_it_has_it() {
+fn fetching_member_defers_state_requests() {
     let mut m = member();
     fetch(&mut m, Some(id(2)));
     m.arrive(3, numbered(1, "held back"));
     m.arrive(3, request(None));
-    assert_eq!(asked(&mut m), [], "its application lacks what is held back");
+    assert_eq!(requests(&mut m), [], "the application lacks the held messages");
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 0), (3, 0)]), Some("state")));
-    assert_eq!(asked(&mut m), [(1, id(3))]);
+    assert_eq!(requests(&mut m), [(1, id(3))]);
 }
 
 #[test]
-fn who_waits_for_a_state_for_too_long_says_so_to_those_who_ask_it() {
+fn fetching_member_refuses_requests_after_timeout() {
     let mut m = member();
     fetch(&mut m, Some(id(2)));
     m.arrive(3, request(None));
@@ -250,30 +254,30 @@ fn who_waits_for_a_state_for_too_long_says_so_to_those_who_ask_it() {
     m.run(4 * SECOND);
     assert_eq!(refusals(&mut m), 0);
     m.run(2 * SECOND);
-    assert_eq!((refusals(&mut m), asked(&mut m)), (1, Vec::new()));
+    assert_eq!((refusals(&mut m), requests(&mut m)), (1, Vec::new()));
 }
 
 #[test]
-fn who_asks_again_is_given_another_cut() {
+fn repeated_request_gets_a_new_cut() {
     let mut m = member();
     m.arrive(2, request(None));
-    assert_eq!(asked(&mut m), [(1, id(2))]);
+    assert_eq!(requests(&mut m), [(1, id(2))]);
     m.arrive(2, request(None));
     m.stack.end_turn(m.now);
-    let told = m.told();
+    let events = m.app_events();
     let abandoned = |ev: &AppEvent| matches!(ev, AppEvent::StateAbandoned { request: 1, .. });
-    let asked = |ev: &AppEvent| matches!(ev, AppEvent::StateRequested { request: 2, .. });
-    assert!(told.iter().any(abandoned) && told.iter().any(asked), "{told:?}");
+    let requests = |ev: &AppEvent| matches!(ev, AppEvent::StateRequested { request: 2, .. });
+    assert!(events.iter().any(abandoned) && events.iter().any(requests), "{events:?}");
 }
 
 #[test]
-fn what_a_former_member_sent_before_the_state_was_cut_is_in_it() {
+fn state_contains_messages_of_former_members() {
     let mut m = member();
     m.arrive(3, numbered(1, "read"));
     fetch(&mut m, Some(id(2)));
     m.arrive(3, numbered(2, "in"));
     m.install(view(2, &[1, 2]));
-    m.told();
+    m.app_events();
     m.arrive(2, numbered(1, "after"));
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 0)]), Some("state")));
     let seen = m.delivered();
@@ -281,12 +285,12 @@ fn what_a_former_member_sent_before_the_state_was_cut_is_in_it() {
 }
 
 #[test]
-fn what_came_with_a_state_is_in_the_state_that_is_given() {
+fn provided_digest_covers_the_fetched_state() {
     let mut m = member();
     fetch(&mut m, Some(id(2)));
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 0), (3, 5)]), Some("state")));
     m.arrive(2, request(None));
-    let [(request, by)] = asked(&mut m)[..] else { panic!("one request") };
+    let [(request, by)] = requests(&mut m)[..] else { panic!("one request") };
     let answer = AnswerState { op: Some(OP), request, to: by, answer: StateAnswer::Whole(None) };
     m.stack.submit(m.now, Command::AnswerState(answer));
     let sent = m.sent();
@@ -296,11 +300,11 @@ fn what_came_with_a_state_is_in_the_state_that_is_given() {
 }
 
 #[test]
-fn what_is_contained_is_left_out_although_it_releases_what_is_not() {
+fn contained_oob_messages_are_dropped_when_filling_a_gap() {
     let mut m = member();
     fetch(&mut m, None);
     m.arrive(2, response(&digest_of(&[(1, 0), (2, 0), (3, 2)]), Some("state")));
-    m.told();
+    m.app_events();
     m.arrive(3, numbered(3, "after"));
     let in_it = |n| numbered(n, "in").with_flags(Flags::OOB);
     m.arrive_all(3, [in_it(1), in_it(2)]);
@@ -311,10 +315,10 @@ fn what_is_contained_is_left_out_although_it_releases_what_is_not() {
 }
 
 #[test]
-fn an_answer_for_a_member_that_has_left_is_refused() {
+fn response_to_departed_requester_is_refused() {
     let mut m = member();
     m.arrive(2, request(None));
-    let [(request, by)] = asked(&mut m)[..] else { panic!("one request") };
+    let [(request, by)] = requests(&mut m)[..] else { panic!("one request") };
     m.install(view(2, &[1, 3]));
     let answer = AnswerState { op: Some(OP), request, to: by, answer: StateAnswer::Whole(None) };
     m.stack.submit(m.now, Command::AnswerState(answer));
@@ -322,21 +326,21 @@ fn an_answer_for_a_member_that_has_left_is_refused() {
         let why = crate::OpResult::Refused(SendRefusal::NotMember(id(2)));
         matches!(ev, AppEvent::Resolved { result, .. } if *result == why)
     };
-    assert!(m.told().iter().any(refused));
+    assert!(m.app_events().iter().any(refused));
 }
 
 #[test]
-fn without_the_protocol_a_call_says_so() {
+fn fetch_fails_without_state_transfer_protocol() {
     let mut m =
         Solo::topped(1, id(1), [Box::new(Admission::new(AdmissionConfig::default())) as _].into());
     m.install(view(1, &[1, 2]));
     fetch(&mut m, None);
-    let failure = fetched(&mut m).expect("it ends").expect_err("no state");
+    let failure = fetched(&mut m).expect("the fetch ends").expect_err("no state");
     assert_eq!(failure.end, StateEnd::NotInStack);
 }
 
 #[test]
-fn too_much_without_flow_control_fails_the_call_and_is_delivered() {
+fn overflow_fails_the_fetch_and_delivers_held_messages() {
     let mut m = member();
     fetch(&mut m, None);
     for n in 1..=20 {
@@ -344,10 +348,10 @@ fn too_much_without_flow_control_fails_the_call_and_is_delivered() {
             wire::Message { body: Body::bytes(alloc::vec![0; 1_000_000]), ..numbered(n, "") };
         m.arrive(3, large);
     }
-    let told = m.told();
+    let events = m.app_events();
     let overflow = StateEnd::Overflow { limit: 16_000_000 };
-    assert!(told.iter().any(
+    assert!(events.iter().any(
         |ev| matches!(ev, AppEvent::StateFetched { result: Err(f), .. } if f.end == overflow)
     ));
-    assert_eq!(told.iter().filter(|ev| matches!(ev, AppEvent::Deliver(_))).count(), 20);
+    assert_eq!(events.iter().filter(|ev| matches!(ev, AppEvent::Deliver(_))).count(), 20);
 }

@@ -1,8 +1,8 @@
-//! States in parts: what travels, and who waits for whom.
+//! Tests of streamed state transfer (STATE): messages, windows and timeouts.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
-use crate::protocols::state::room::{RoomPayload, Wish};
+use crate::protocols::state::window::{WindowAction, WindowUpdate};
 use crate::protocols::state::*;
 use crate::stack::app::{
     AnswerState, FetchState, StateAnswer, StateFailure, StateOutcome, TakeState, Taken,
@@ -37,7 +37,7 @@ fn layers() -> Vec<Box<dyn Protocol>> {
     .into()
 }
 
-/// Member 1 of this toolkit in a group with these others.
+/// Creates rgroups member 1 in a view with `others`.
 fn member(others: &[Uuid]) -> Solo {
     let mut m = Solo::topped(1, tagged(1), layers());
     install(&mut m, 1, others);
@@ -57,7 +57,7 @@ fn header(m: &wire::Message) -> Option<&StreamingHeader> {
     }
 }
 
-/// What went to `to` with STATE's header: what it is, and with how many bytes.
+/// Returns the kind, payload length and flags of the STATE messages sent to `to`.
 fn sent(m: &mut Solo, to: Uuid) -> Vec<(StreamingKind, usize, Flags)> {
     let all = m.sent();
     let mine = all.iter().filter(|m| m.dest.as_ref().and_then(wire::Address::uuid) == Some(to));
@@ -69,40 +69,40 @@ fn bytes_in(parts: &[(StreamingKind, usize, Flags)]) -> usize {
     parts.iter().filter(|p| p.0 == StreamingKind::Part).map(|p| p.1).sum()
 }
 
-/// The wishes that went to `to`.
-fn wishes(m: &mut Solo, to: Uuid) -> Vec<(u64, Wish)> {
+/// Returns the window updates sent to `to`.
+fn sent_updates(m: &mut Solo, to: Uuid) -> Vec<(u64, WindowAction)> {
     let all = m.sent();
     let mine =
         all.into_iter().filter(|m| m.dest.as_ref().and_then(wire::Address::uuid) == Some(to));
     let read = |m: wire::Message| {
         let h = header(&m).filter(|h| h.kind == StreamingKind::Part)?.kind;
-        let room = RoomPayload::read(&m.into()).filter(|_| h == StreamingKind::Part)?;
-        Some((room.attempt, room.wish))
+        let update = WindowUpdate::read(&m.into()).filter(|_| h == StreamingKind::Part)?;
+        Some((update.attempt, update.action))
     };
     mine.filter_map(read).collect()
 }
 
-fn from(m: Message, who: Uuid) -> wire::Message {
+fn from(m: Message, peer: Uuid) -> wire::Message {
     let mut m = m.wire;
-    m.src = Some(who.into());
+    m.src = Some(peer.into());
     m
 }
 
-fn arrive(m: &mut Solo, who: Uuid, kind: StreamingKind, digest: Option<&Digest>, body: Body) {
+fn arrive(m: &mut Solo, peer: Uuid, kind: StreamingKind, digest: Option<&Digest>, body: Body) {
     let msg = Dialect::Streamed.message(tagged(1), kind, digest, None, body);
-    m.arrive(0, from(msg, who));
+    m.arrive(0, from(msg, peer));
 }
 
-fn part(m: &mut Solo, who: Uuid, n: usize) {
-    arrive(m, who, StreamingKind::Part, None, Body::bytes(vec![7u8; n]));
+fn part(m: &mut Solo, peer: Uuid, n: usize) {
+    arrive(m, peer, StreamingKind::Part, None, Body::bytes(vec![7u8; n]));
 }
 
-fn wish(m: &mut Solo, who: Uuid, attempt: u64, wish: Wish) {
-    let msg = RoomPayload { attempt, wish }.message(tagged(1));
-    m.arrive(0, from(msg, who));
+fn receive_update(m: &mut Solo, peer: Uuid, attempt: u64, action: WindowAction) {
+    let msg = WindowUpdate { attempt, action }.message(tagged(1));
+    m.arrive(0, from(msg, peer));
 }
 
-/// The contents of a state: of each of these members one multicast.
+/// Returns the digest of a state that contains one multicast of each of `members`.
 fn cut(members: &[Uuid]) -> Digest {
     members.iter().map(|m| (*m, SeqnoPair { delivered: 1, received: 1 })).collect()
 }
@@ -113,21 +113,21 @@ fn requests(m: &mut Solo) -> Vec<(u64, Uuid)> {
         AppEvent::StateRequested { request, by } => Some((request, by)),
         _ => None,
     };
-    m.told().into_iter().filter_map(request).collect()
+    m.app_events().into_iter().filter_map(request).collect()
 }
 
 fn answer(m: &mut Solo, request: u64, to: Uuid, op: Option<OpId>, answer: StateAnswer) {
     m.stack.submit(m.now, Command::AnswerState(AnswerState { op, request, to, answer }));
 }
 
-/// `who` asks, and the application begins with so many bytes.
-fn giving(m: &mut Solo, who: Uuid, bytes: usize) -> u64 {
-    arrive(m, who, StreamingKind::Request, None, Body::Empty);
+/// Receives a request from `peer`, and starts the response with `bytes` bytes.
+fn start_providing(m: &mut Solo, peer: Uuid, bytes: usize) -> u64 {
+    arrive(m, peer, StreamingKind::Request, None, Body::Empty);
     let [(request, by)] = requests(m)[..] else { panic!("one request") };
-    assert_eq!(by, who);
-    answer(m, request, who, None, StateAnswer::Begins { socket: None });
+    assert_eq!(by, peer);
+    answer(m, request, peer, None, StateAnswer::Begins { socket: None });
     let part = Bytes::from(vec![9u8; bytes]);
-    answer(m, request, who, None, StateAnswer::Part(part));
+    answer(m, request, peer, None, StateAnswer::Part(part));
     request
 }
 
@@ -136,54 +136,56 @@ fn fetch(m: &mut Solo, from: Option<Uuid>) {
     m.stack.submit(m.now, Command::FetchState(call));
 }
 
-/// The application asked, and `who` has begun to answer.
-fn receiving(m: &mut Solo, who: Uuid) {
-    arrive(m, who, StreamingKind::Response, Some(&cut(&[who])), Body::Empty);
+/// Receives the STATE_RSP of `peer` to a pending fetch.
+fn receive_response(m: &mut Solo, peer: Uuid) {
+    arrive(m, peer, StreamingKind::Response, Some(&cut(&[peer])), Body::Empty);
 }
 
 fn take(m: &mut Solo, attempt: u64, taken: Taken) {
     m.stack.submit(m.now, Command::TakeState(TakeState { op: OP, attempt, taken }));
 }
 
-/// What the application was told of its call.
+/// An event of the fetch operation, as seen by the application.
 #[derive(Debug, PartialEq)]
-enum Told {
+enum FetchEvent {
     Begins(u64, Uuid),
     Bytes(usize),
     Ends,
-    Given(Uuid),
+    Fetched(Uuid),
     Failed(StateFailure),
 }
 
-fn told(m: &mut Solo) -> Vec<Told> {
-    let said = |ev| match ev {
-        AppEvent::StateBegins { attempt, provider, .. } => Some(Told::Begins(attempt, provider)),
-        AppEvent::StatePart { bytes, .. } => Some(Told::Bytes(bytes.len())),
-        AppEvent::StateEnds { .. } => Some(Told::Ends),
-        AppEvent::StateFetched { result: Ok(Some(f)), .. } => Some(Told::Given(f.provider)),
-        AppEvent::StateFetched { result: Err(f), .. } => Some(Told::Failed(f)),
+fn fetch_events(m: &mut Solo) -> Vec<FetchEvent> {
+    let convert = |ev| match ev {
+        AppEvent::StateBegins { attempt, provider, .. } => {
+            Some(FetchEvent::Begins(attempt, provider))
+        }
+        AppEvent::StatePart { bytes, .. } => Some(FetchEvent::Bytes(bytes.len())),
+        AppEvent::StateEnds { .. } => Some(FetchEvent::Ends),
+        AppEvent::StateFetched { result: Ok(Some(f)), .. } => Some(FetchEvent::Fetched(f.provider)),
+        AppEvent::StateFetched { result: Err(f), .. } => Some(FetchEvent::Failed(f)),
         _ => None,
     };
-    m.told().into_iter().filter_map(said).collect()
+    m.app_events().into_iter().filter_map(convert).collect()
 }
 
 #[test]
-fn no_more_leaves_than_the_reader_has_room_for() {
-    let reader = tagged(2);
-    let mut m = member(&[reader]);
-    let request = giving(&mut m, reader, 5000);
-    let first = sent(&mut m, reader);
+fn provider_respects_the_requesters_window() {
+    let requester = tagged(2);
+    let mut m = member(&[requester]);
+    let request = start_providing(&mut m, requester, 5000);
+    let first = sent(&mut m, requester);
     assert_eq!(first.iter().map(|p| p.0).collect::<Vec<_>>(), [StreamingKind::Response]);
-    wish(&mut m, reader, 1, Wish::Upto(1000));
-    let parts = sent(&mut m, reader);
+    receive_update(&mut m, requester, 1, WindowAction::Upto(1000));
+    let parts = sent(&mut m, requester);
     assert_eq!(bytes_in(&parts), 1000);
     assert!(parts.iter().all(|p| p.1 == 100 && p.2 == Flags::NO_FC), "{parts:?}");
-    wish(&mut m, reader, 1, Wish::Upto(1050));
-    assert_eq!(bytes_in(&sent(&mut m, reader)), 50, "at the limit it passes");
-    // What is late says less, and changes nothing.
-    wish(&mut m, reader, 1, Wish::Upto(1000));
-    assert_eq!(bytes_in(&sent(&mut m, reader)), 0);
-    let last = m.told().into_iter().rev().find_map(|ev| match ev {
+    receive_update(&mut m, requester, 1, WindowAction::Upto(1050));
+    assert_eq!(bytes_in(&sent(&mut m, requester)), 50, "data is sent exactly up to the limit");
+    // A late update with a lower limit has no effect.
+    receive_update(&mut m, requester, 1, WindowAction::Upto(1000));
+    assert_eq!(bytes_in(&sent(&mut m, requester)), 0);
+    let last = m.app_events().into_iter().rev().find_map(|ev| match ev {
         AppEvent::StateSent { request: r, bytes } if r == request => Some(bytes),
         _ => None,
     });
@@ -191,51 +193,51 @@ fn no_more_leaves_than_the_reader_has_room_for() {
 }
 
 #[test]
-fn the_end_follows_the_last_part_and_answers_who_waits_for_it() {
-    let reader = tagged(2);
-    let mut m = member(&[reader]);
-    let request = giving(&mut m, reader, 150);
-    answer(&mut m, request, reader, Some(OP), StateAnswer::Ends);
-    wish(&mut m, reader, 1, Wish::Upto(100));
-    assert!(sent(&mut m, reader).iter().all(|p| p.0 != StreamingKind::Eof));
+fn eof_follows_last_chunk_and_resolves_the_operation() {
+    let requester = tagged(2);
+    let mut m = member(&[requester]);
+    let request = start_providing(&mut m, requester, 150);
+    answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
+    receive_update(&mut m, requester, 1, WindowAction::Upto(100));
+    assert!(sent(&mut m, requester).iter().all(|p| p.0 != StreamingKind::Eof));
     let done = |m: &mut Solo| {
         let end =
             |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OP, result: OpResult::Sent });
-        m.told().iter().any(end)
+        m.app_events().iter().any(end)
     };
     assert!(!done(&mut m));
-    wish(&mut m, reader, 1, Wish::Upto(200));
-    assert_eq!(sent(&mut m, reader).last().map(|p| p.0), Some(StreamingKind::Eof));
+    receive_update(&mut m, requester, 1, WindowAction::Upto(200));
+    assert_eq!(sent(&mut m, requester).last().map(|p| p.0), Some(StreamingKind::Eof));
     assert!(done(&mut m));
 }
 
 #[test]
-fn to_a_java_member_parts_go_as_java_sends_them() {
-    let reader = id(2);
-    let mut m = member(&[reader]);
-    let request = giving(&mut m, reader, 150);
-    answer(&mut m, request, reader, None, StateAnswer::Ends);
+fn chunks_to_jgroups_have_jgroups_format() {
+    let requester = id(2);
+    let mut m = member(&[requester]);
+    let request = start_providing(&mut m, requester, 150);
+    answer(&mut m, request, requester, None, StateAnswer::Ends);
     let expected = [
         (StreamingKind::Response, 0, Flags::empty()),
         (StreamingKind::Part, 100, Flags::empty()),
         (StreamingKind::Part, 50, Flags::empty()),
         (StreamingKind::Eof, 0, Flags::empty()),
     ];
-    assert_eq!(sent(&mut m, reader), expected);
+    assert_eq!(sent(&mut m, requester), expected);
 }
 
 #[test]
-fn a_wish_of_an_earlier_attempt_is_ignored() {
-    let reader = tagged(2);
-    let mut m = member(&[reader]);
-    giving(&mut m, reader, 5000);
-    wish(&mut m, reader, 3, Wish::Upto(1000));
-    sent(&mut m, reader);
-    giving(&mut m, reader, 5000);
-    wish(&mut m, reader, 3, Wish::Upto(2000));
-    assert_eq!(bytes_in(&sent(&mut m, reader)), 0);
-    wish(&mut m, reader, 4, Wish::Upto(1000));
-    assert_eq!(bytes_in(&sent(&mut m, reader)), 1000);
+fn window_update_of_earlier_attempt_is_ignored() {
+    let requester = tagged(2);
+    let mut m = member(&[requester]);
+    start_providing(&mut m, requester, 5000);
+    receive_update(&mut m, requester, 3, WindowAction::Upto(1000));
+    sent(&mut m, requester);
+    start_providing(&mut m, requester, 5000);
+    receive_update(&mut m, requester, 3, WindowAction::Upto(2000));
+    assert_eq!(bytes_in(&sent(&mut m, requester)), 0);
+    receive_update(&mut m, requester, 4, WindowAction::Upto(1000));
+    assert_eq!(bytes_in(&sent(&mut m, requester)), 1000);
 }
 
 fn abandoned(m: &mut Solo) -> Vec<u64> {
@@ -243,36 +245,36 @@ fn abandoned(m: &mut Solo) -> Vec<u64> {
         AppEvent::StateAbandoned { request, .. } => Some(request),
         _ => None,
     };
-    m.told().into_iter().filter_map(request).collect()
+    m.app_events().into_iter().filter_map(request).collect()
 }
 
 #[test]
-fn what_is_no_longer_wanted_is_given_up() {
-    let reader = tagged(2);
-    let mut m = member(&[reader]);
-    let request = giving(&mut m, reader, 5000);
-    answer(&mut m, request, reader, Some(OP), StateAnswer::Ends);
-    wish(&mut m, reader, 1, Wish::Stop);
-    let told = m.told();
+fn stop_update_aborts_the_transfer() {
+    let requester = tagged(2);
+    let mut m = member(&[requester]);
+    let request = start_providing(&mut m, requester, 5000);
+    answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
+    receive_update(&mut m, requester, 1, WindowAction::Stop);
+    let events = m.app_events();
     let gave_up =
         |ev: &AppEvent| matches!(ev, AppEvent::StateAbandoned { request: r, .. } if *r == request);
-    assert!(told.iter().any(gave_up));
-    let why = OpResult::Refused(SendRefusal::NotMember(reader));
+    assert!(events.iter().any(gave_up));
+    let why = OpResult::Refused(SendRefusal::NotMember(requester));
     assert!(
-        told.iter().any(|ev| matches!(ev, AppEvent::Resolved { result, .. } if *result == why))
+        events.iter().any(|ev| matches!(ev, AppEvent::Resolved { result, .. } if *result == why))
     );
 }
 
 #[test]
-fn a_reader_that_leaves_or_is_silent_is_given_up() {
-    let (reader, other) = (tagged(2), tagged(3));
-    let mut m = member(&[reader, other]);
-    let request = giving(&mut m, reader, 5000);
+fn transfer_aborts_if_requester_leaves_or_is_silent() {
+    let (requester, other) = (tagged(2), tagged(3));
+    let mut m = member(&[requester, other]);
+    let request = start_providing(&mut m, requester, 5000);
     install(&mut m, 2, &[other]);
     assert_eq!(abandoned(&mut m), [request]);
-    let request = giving(&mut m, other, 5000);
+    let request = start_providing(&mut m, other, 5000);
     m.run(59 * SECOND);
-    wish(&mut m, other, 1, Wish::Upto(1000));
+    receive_update(&mut m, other, 1, WindowAction::Upto(1000));
     m.run(59 * SECOND);
     assert_eq!(abandoned(&mut m), []);
     m.run(2 * SECOND);
@@ -281,107 +283,113 @@ fn a_reader_that_leaves_or_is_silent_is_given_up() {
 }
 
 #[test]
-fn more_members_than_the_pool_has_places_for_wait_for_their_turn() {
-    let readers = [tagged(2), tagged(3), tagged(4)];
-    let mut m = member(&readers);
-    let first = giving(&mut m, readers[0], 10);
-    giving(&mut m, readers[1], 10);
-    arrive(&mut m, readers[2], StreamingKind::Request, None, Body::Empty);
+fn requests_beyond_max_pool_are_queued() {
+    let requesters = [tagged(2), tagged(3), tagged(4)];
+    let mut m = member(&requesters);
+    let first = start_providing(&mut m, requesters[0], 10);
+    start_providing(&mut m, requesters[1], 10);
+    arrive(&mut m, requesters[2], StreamingKind::Request, None, Body::Empty);
     m.run(10 * SECOND);
-    assert_eq!(requests(&mut m), [], "two are served");
-    wish(&mut m, readers[0], 1, Wish::Upto(1000));
-    answer(&mut m, first, readers[0], None, StateAnswer::Ends);
+    assert_eq!(requests(&mut m), [], "the pool is full");
+    receive_update(&mut m, requesters[0], 1, WindowAction::Upto(1000));
+    answer(&mut m, first, requesters[0], None, StateAnswer::Ends);
     let now: Vec<Uuid> = requests(&mut m).into_iter().map(|r| r.1).collect();
-    assert_eq!(now, [readers[2]]);
+    assert_eq!(now, [requesters[2]]);
 }
 
 #[test]
-fn room_is_given_as_parts_are_taken() {
+fn window_advances_as_chunks_are_consumed() {
     let provider = tagged(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
     m.sent();
-    receiving(&mut m, provider);
-    assert_eq!(wishes(&mut m, provider), [(1, Wish::Upto(1000))]);
+    receive_response(&mut m, provider);
+    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::Upto(1000))]);
     for _ in 0..10 {
         part(&mut m, provider, 100);
     }
-    assert_eq!(wishes(&mut m, provider), [], "nothing is taken");
+    assert_eq!(sent_updates(&mut m, provider), [], "no data was consumed");
     take(&mut m, 1, Taken::Bytes(100));
-    assert_eq!(wishes(&mut m, provider), [], "too little to say so");
+    assert_eq!(sent_updates(&mut m, provider), [], "below the update threshold");
     take(&mut m, 1, Taken::Bytes(300));
-    assert_eq!(wishes(&mut m, provider), [(1, Wish::Upto(1300))]);
+    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::Upto(1300))]);
     take(&mut m, 0, Taken::Bytes(1000));
-    assert_eq!(wishes(&mut m, provider), [], "that is of another attempt");
+    assert_eq!(sent_updates(&mut m, provider), [], "the report belongs to another attempt");
 }
 
 #[test]
-fn a_wish_may_be_lost_and_is_repeated() {
+fn window_update_is_repeated_while_idle() {
     let provider = tagged(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
-    receiving(&mut m, provider);
-    wishes(&mut m, provider);
+    receive_response(&mut m, provider);
+    sent_updates(&mut m, provider);
     m.run(SECOND);
-    let again = wishes(&mut m, provider);
-    assert!(again.len() >= 2 && again.iter().all(|w| *w == (1, Wish::Upto(1000))), "{again:?}");
+    let again = sent_updates(&mut m, provider);
+    assert!(
+        again.len() >= 2 && again.iter().all(|w| *w == (1, WindowAction::Upto(1000))),
+        "{again:?}"
+    );
 }
 
 #[test]
-fn the_call_ends_when_everything_was_sent_and_taken() {
+fn fetch_completes_when_state_is_sent_and_consumed() {
     let provider = tagged(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
-    receiving(&mut m, provider);
+    receive_response(&mut m, provider);
     part(&mut m, provider, 100);
     arrive(&mut m, provider, StreamingKind::Eof, None, Body::Empty);
-    assert_eq!(told(&mut m), [Told::Begins(1, provider), Told::Bytes(100), Told::Ends]);
-    // It has given everything: whether it stays does not matter.
+    assert_eq!(
+        fetch_events(&mut m),
+        [FetchEvent::Begins(1, provider), FetchEvent::Bytes(100), FetchEvent::Ends]
+    );
+    // The provider has sent everything, so its departure has no effect.
     install(&mut m, 2, &[]);
-    assert_eq!(told(&mut m), []);
+    assert_eq!(fetch_events(&mut m), []);
     take(&mut m, 1, Taken::All);
-    assert_eq!(told(&mut m), [Told::Given(provider)]);
+    assert_eq!(fetch_events(&mut m), [FetchEvent::Fetched(provider)]);
 }
 
 #[test]
-fn when_a_provider_leaves_the_next_one_begins_anew() {
+fn transfer_restarts_when_provider_leaves() {
     let (first, second) = (tagged(2), tagged(3));
     let mut m = member(&[first, second]);
     fetch(&mut m, None);
-    receiving(&mut m, first);
+    receive_response(&mut m, first);
     part(&mut m, first, 100);
     install(&mut m, 2, &[second]);
-    receiving(&mut m, second);
+    receive_response(&mut m, second);
     part(&mut m, second, 70);
     take(&mut m, 1, Taken::All);
     arrive(&mut m, second, StreamingKind::Eof, None, Body::Empty);
     take(&mut m, 2, Taken::All);
     let expected = [
-        Told::Begins(1, first),
-        Told::Bytes(100),
-        Told::Begins(2, second),
-        Told::Bytes(70),
-        Told::Ends,
-        Told::Given(second),
+        FetchEvent::Begins(1, first),
+        FetchEvent::Bytes(100),
+        FetchEvent::Begins(2, second),
+        FetchEvent::Bytes(70),
+        FetchEvent::Ends,
+        FetchEvent::Fetched(second),
     ];
-    assert_eq!(told(&mut m), expected);
+    assert_eq!(fetch_events(&mut m), expected);
 }
 
 #[test]
-fn parts_of_a_member_that_is_not_asked_are_dropped_and_it_is_told_to_stop() {
+fn unsolicited_chunk_is_dropped_and_sender_stopped() {
     let (first, second) = (tagged(2), tagged(3));
     let mut m = member(&[first, second]);
     fetch(&mut m, None);
-    receiving(&mut m, first);
+    receive_response(&mut m, first);
     arrive(&mut m, first, StreamingKind::Failure, None, Body::Empty);
     m.sent();
     part(&mut m, first, 100);
-    assert_eq!(wishes(&mut m, first), [(2, Wish::Stop)]);
-    assert_eq!(told(&mut m), [Told::Begins(1, first)]);
+    assert_eq!(sent_updates(&mut m, first), [(2, WindowAction::Stop)]);
+    assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(1, first)]);
 }
 
 #[test]
-fn the_rest_of_an_answer_that_was_too_old_is_not_taken_for_the_next() {
+fn chunks_of_stale_response_are_discarded() {
     let provider = id(2);
     let mut m = member(&[provider, id(3)]);
     let body = Body::bytes(b"read".as_slice());
@@ -394,18 +402,18 @@ fn the_rest_of_an_answer_that_was_too_old_is_not_taken_for_the_next() {
     m.run(SECOND);
     part(&mut m, provider, 10);
     arrive(&mut m, provider, StreamingKind::Eof, None, Body::Empty);
-    assert_eq!(told(&mut m), []);
+    assert_eq!(fetch_events(&mut m), []);
     arrive(&mut m, provider, StreamingKind::Response, Some(&cut(&[id(3)])), Body::Empty);
     part(&mut m, provider, 20);
-    assert_eq!(told(&mut m), [Told::Begins(2, provider), Told::Bytes(20)]);
+    assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(2, provider), FetchEvent::Bytes(20)]);
 }
 
 #[test]
-fn an_application_that_takes_nothing_ends_its_own_call() {
+fn fetch_fails_if_application_stops_reading() {
     let provider = tagged(2);
     let mut m = member(&[provider, tagged(3)]);
     fetch(&mut m, None);
-    receiving(&mut m, provider);
+    receive_response(&mut m, provider);
     for _ in 0..10 {
         part(&mut m, provider, 100);
     }
@@ -414,94 +422,101 @@ fn an_application_that_takes_nothing_ends_its_own_call() {
     for _ in 0..5 {
         part(&mut m, provider, 100);
     }
-    told(&mut m);
+    fetch_events(&mut m);
     m.run(59 * SECOND);
-    assert_eq!(told(&mut m), []);
+    assert_eq!(fetch_events(&mut m), []);
     m.run(2 * SECOND);
-    let said = told(&mut m);
-    let [Told::Failed(f)] = &said[..] else { panic!("{said:?}") };
+    let events = fetch_events(&mut m);
+    let [FetchEvent::Failed(f)] = &events[..] else { panic!("{events:?}") };
     assert_eq!(f.end, StateEnd::NotTaken { after: 60 * SECOND });
-    assert_eq!(wishes(&mut m, provider).last(), Some(&(1, Wish::Stop)));
+    assert_eq!(sent_updates(&mut m, provider).last(), Some(&(1, WindowAction::Stop)));
 }
 
 #[test]
-fn a_provider_that_is_silent_gives_way_to_another_if_there_is_one() {
+fn silent_provider_is_replaced_if_possible() {
     let (first, second) = (tagged(2), tagged(3));
     let mut m = member(&[first, second]);
     fetch(&mut m, None);
-    receiving(&mut m, first);
+    receive_response(&mut m, first);
     part(&mut m, first, 100);
     take(&mut m, 1, Taken::Bytes(100));
     m.run(19 * SECOND);
     part(&mut m, first, 100);
     take(&mut m, 1, Taken::Bytes(200));
     m.run(19 * SECOND);
-    told(&mut m);
+    fetch_events(&mut m);
     m.sent();
     m.run(2 * SECOND);
-    receiving(&mut m, second);
-    assert_eq!(told(&mut m), [Told::Begins(2, second)]);
+    receive_response(&mut m, second);
+    assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(2, second)]);
     m.run(61 * SECOND);
-    let said = told(&mut m);
-    let [Told::Failed(f)] = &said[..] else { panic!("nobody else is left: {said:?}") };
+    let events = fetch_events(&mut m);
+    let [FetchEvent::Failed(f)] = &events[..] else {
+        panic!("no other provider is left: {events:?}")
+    };
     let tried: Vec<_> = f.tried.iter().map(|t| (t.provider, t.bytes, &t.outcome)).collect();
     let unanswered = &StateOutcome::Unanswered;
     assert_eq!(tried, [(first, 200, unanswered), (second, 0, unanswered)]);
 }
 
 #[test]
-fn a_caller_that_gives_up_stops_the_provider() {
+fn cancelled_fetch_stops_the_provider() {
     let provider = tagged(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
-    receiving(&mut m, provider);
+    receive_response(&mut m, provider);
     m.sent();
     m.stack.submit(m.now, Command::Cancel(OP));
-    assert_eq!(wishes(&mut m, provider), [(1, Wish::Stop)]);
-    // Also when its answer comes only afterwards.
+    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::Stop)]);
+    // The provider is also stopped if its response arrives after the cancellation.
     fetch(&mut m, None);
     m.stack.submit(m.now, Command::Cancel(OP));
-    receiving(&mut m, provider);
-    assert_eq!(wishes(&mut m, provider), [(2, Wish::Stop)]);
+    receive_response(&mut m, provider);
+    assert_eq!(sent_updates(&mut m, provider), [(2, WindowAction::Stop)]);
 }
 
 #[test]
-fn how_a_state_ends_that_was_given_up_says_nothing_of_the_next() {
+fn end_of_aborted_transfer_does_not_affect_the_next() {
     let provider = id(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
-    receiving(&mut m, provider);
+    receive_response(&mut m, provider);
     m.stack.submit(m.now, Command::Cancel(OP));
-    told(&mut m);
+    fetch_events(&mut m);
     fetch(&mut m, None);
     arrive(&mut m, provider, StreamingKind::Failure, None, Body::Empty);
-    assert_eq!(told(&mut m), [], "that was the first");
-    receiving(&mut m, provider);
-    assert_eq!(told(&mut m), [Told::Begins(2, provider)]);
+    assert_eq!(fetch_events(&mut m), [], "the failure belongs to the first transfer");
+    receive_response(&mut m, provider);
+    assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(2, provider)]);
     arrive(&mut m, provider, StreamingKind::Failure, None, Body::Empty);
-    assert!(matches!(told(&mut m)[..], [Told::Failed(_)]), "and that the second");
+    assert!(
+        matches!(fetch_events(&mut m)[..], [FetchEvent::Failed(_)]),
+        "the second transfer fails"
+    );
 }
 
 #[test]
-fn parts_for_a_java_member_leave_in_order_however_fast_they_are_admitted() {
-    let reader = id(2);
-    let mut m = member(&[reader]);
-    arrive(&mut m, reader, StreamingKind::Request, None, Body::Empty);
+fn chunks_to_jgroups_are_sent_in_order() {
+    let requester = id(2);
+    let mut m = member(&[requester]);
+    arrive(&mut m, requester, StreamingKind::Request, None, Body::Empty);
     let [(request, _)] = requests(&mut m)[..] else { panic!("one request") };
-    // More than may be under way at once.
+    // More data than may wait for flow control at once.
     let state: Vec<u8> = (0..1_000_000u32).flat_map(u32::to_be_bytes).collect();
-    answer(&mut m, request, reader, Some(OP), StateAnswer::Whole(Some(state.clone().into())));
+    answer(&mut m, request, requester, Some(OP), StateAnswer::Whole(Some(state.clone().into())));
     m.run(SECOND);
     let parts = m.sent();
-    let mut came = Vec::new();
+    let mut reassembled = Vec::new();
     for p in &parts {
         match header(p).map(|h| h.kind) {
             Some(StreamingKind::Part) => {
-                came.extend_from_slice(p.body.as_bytes().expect("bytes"));
+                reassembled.extend_from_slice(p.body.as_bytes().expect("bytes"));
             }
-            Some(StreamingKind::Eof) => assert_eq!(came.len(), state.len(), "the end is last"),
+            Some(StreamingKind::Eof) => {
+                assert_eq!(reassembled.len(), state.len(), "STATE_EOF is last")
+            }
             _ => {}
         }
     }
-    assert!(came == state, "{} bytes in the wrong order", came.len());
+    assert!(reassembled == state, "{} bytes in the wrong order", reassembled.len());
 }

@@ -1,4 +1,4 @@
-//! Members with COUNTER on a network without delay, with everything lost that a test names.
+//! A test group that runs COUNTER on a zero-delay network with scripted message loss.
 
 use super::*;
 use crate::{MembershipEvent, OpId, ServiceRequest};
@@ -28,9 +28,9 @@ impl Group {
         Self { members, results, lose: Box::new(|_, _, _| false), last_op: 0 }
     }
 
-    /// Members 0 to `n` - 1 of ours in view 1.
+    /// Creates rgroups members `0..n` in view 1.
     pub(super) fn new(n: u64) -> Self {
-        let ids: Vec<Uuid> = (1..=n).map(ours).collect();
+        let ids: Vec<Uuid> = (1..=n).map(rgroups_id).collect();
         let mut g = Self::of(&ids, 1);
         let all: Vec<usize> = (0..ids.len()).collect();
         g.install(1, &all);
@@ -41,19 +41,19 @@ impl Group {
         self.members[i].stack.local()
     }
 
-    pub(super) fn view(&self, number: u64, who: &[usize]) -> View {
-        let ids: Vec<Uuid> = who.iter().map(|i| self.id(*i)).collect();
+    pub(super) fn view(&self, number: u64, indices: &[usize]) -> View {
+        let ids: Vec<Uuid> = indices.iter().map(|i| self.id(*i)).collect();
         View::new(number, ids[0], ids)
     }
 
-    pub(super) fn install(&mut self, number: u64, who: &[usize]) {
-        let view = self.view(number, who);
-        self.install_view(view, who);
+    pub(super) fn install(&mut self, number: u64, indices: &[usize]) {
+        let view = self.view(number, indices);
+        self.install_view(view, indices);
     }
 
-    pub(super) fn install_view(&mut self, view: View, who: &[usize]) {
+    pub(super) fn install_view(&mut self, view: View, indices: &[usize]) {
         let view = Arc::new(view);
-        for i in who {
+        for i in indices {
             self.members[*i].install(Arc::clone(&view));
         }
         self.step();
@@ -94,7 +94,7 @@ impl Group {
 
     pub(super) fn drain(&mut self) {
         for (member, results) in self.members.iter_mut().zip(&mut self.results) {
-            for ev in member.told() {
+            for ev in member.app_events() {
                 if let AppEvent::Resolved { op, result } = ev {
                     let result = result.output::<CounterCall>();
                     results.push((op, result.unwrap_or_else(|why| Err(why.into()))));
@@ -108,10 +108,10 @@ impl Group {
     }
 
     pub(super) fn value(&self, i: usize, op: OpId) -> Option<i64> {
-        self.result(i, op).map(|r| *r.as_ref().expect("it was done"))
+        self.result(i, op).map(|r| *r.as_ref().expect("the operation succeeded"))
     }
 
-    /// Nothing gets from the first to the second any more.
+    /// Drops all messages from member `from` to member `to`.
     pub(super) fn cut(&mut self, from: usize, to: usize) {
         let (from, to) = (self.id(from), self.id(to));
         self.lose = Box::new(move |f, t, _| (f, t) == (from, to));

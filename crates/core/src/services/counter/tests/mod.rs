@@ -1,8 +1,8 @@
-//! Counters at several members.
+//! Tests of COUNTER with several members.
 
 mod group;
 
-use super::payload::{Copy, OwnPayload, Step};
+use super::payload::{ExtensionPayload, Snapshot, Step};
 use super::table::{Change, State, Table};
 use super::*;
 use crate::protocols::admission::{Admission, AdmissionConfig};
@@ -19,8 +19,8 @@ use group::Group;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A member with COUNTER.
-fn ours(n: u64) -> Uuid {
+/// Returns the UUID of an rgroups member that runs COUNTER.
+fn rgroups_id(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::COUNTS)
 }
 
@@ -37,7 +37,7 @@ fn members_count_together() {
 }
 
 #[test]
-fn a_counter_begins_with_what_whoever_is_first_says() {
+fn first_operation_sets_the_initial_value() {
     let mut g = Group::new(2);
     let call = |op, initial| {
         CounterCall { name: "c".into(), initial, action: CounterAction::Get }
@@ -64,7 +64,7 @@ fn a_swap_happens_only_from_the_expected_value() {
 }
 
 #[test]
-fn nothing_is_answered_before_the_backup_has_it() {
+fn response_waits_for_backup_acknowledgement() {
     let mut g = Group::new(3);
     g.get(0);
     g.cut(0, 1);
@@ -81,10 +81,10 @@ fn nothing_is_answered_before_the_backup_has_it() {
 }
 
 #[test]
-fn what_was_carried_out_and_not_answered_is_not_carried_out_again() {
+fn executed_request_is_not_repeated_after_failover() {
     let mut g = Group::new(3);
     g.add(2);
-    // B, the backup, learns of the second increment; C does not hear that it was done.
+    // The backup B receives the second increment, but C does not receive the response.
     g.cut(0, 2);
     let op = g.add(2);
     assert_eq!(g.result(2, op), None);
@@ -95,7 +95,7 @@ fn what_was_carried_out_and_not_answered_is_not_carried_out_again() {
 }
 
 #[test]
-fn a_request_that_died_with_the_coordinator_is_carried_out_by_the_next() {
+fn lost_request_is_executed_by_the_next_coordinator() {
     let mut g = Group::new(3);
     g.add(2);
     g.cut(2, 0);
@@ -106,7 +106,7 @@ fn a_request_that_died_with_the_coordinator_is_carried_out_by_the_next() {
 }
 
 #[test]
-fn what_came_twice_is_answered_twice_and_done_once() {
+fn duplicate_counter_request_is_executed_once() {
     let mut g = Group::new(2);
     let owner = CounterOwner { member: Some(g.id(1).into()), request: 77 };
     let ask = |ask| CounterPayload::Ask { owner: owner.clone(), name: "c".into(), ask };
@@ -123,25 +123,25 @@ fn what_came_twice_is_answered_twice_and_done_once() {
 }
 
 #[test]
-fn a_late_copy_of_a_request_that_found_no_counter_is_carried_out_once_at_most() {
+fn late_duplicate_after_not_found_is_executed_once() {
     let mut g = Group::new(3);
     g.cut(1, 0);
     let op = g.add(1);
     let owner = CounterOwner { member: Some(g.id(1).into()), request: 1 };
     let (a, b) = (g.id(0), g.id(1));
-    let say = |g: &mut Group, from: Uuid, to: usize, payload: &CounterPayload| {
+    let inject = |g: &mut Group, from: Uuid, to: usize, payload: &CounterPayload| {
         let mut m = payload::message(g.id(to), payload.to_bytes());
         m.src = Some(from.into());
         g.members[to].arrive(0, m);
         g.step();
     };
-    // The first copy came when there was no counter; B, told so, would make it.
+    // The first request found no counter. On this response, B tries to create it.
     let error = Some(client::not_found("c"));
-    say(&mut g, a, 1, &CounterPayload::Failed { owner: owner.clone(), error });
+    inject(&mut g, a, 1, &CounterPayload::Failed { owner: owner.clone(), error });
     let other = g.add(2);
-    // The second one comes when C has made it, and before C has added to it.
+    // A duplicate arrives after C has created the counter.
     let ask = CounterOperation::AddAndGet(1);
-    say(&mut g, b, 0, &CounterPayload::Ask { owner, name: "c".into(), ask });
+    inject(&mut g, b, 0, &CounterPayload::Ask { owner, name: "c".into(), ask });
     g.heal();
     g.run(3 * SECOND);
     assert_eq!((g.value(1, op), g.value(2, other)), (Some(1), Some(2)));
@@ -149,17 +149,17 @@ fn a_late_copy_of_a_request_that_found_no_counter_is_carried_out_once_at_most() 
 }
 
 #[test]
-fn a_deleted_counter_does_not_come_back_with_another_coordinator() {
+fn deleted_counter_stays_deleted_after_failover() {
     let mut g = Group::new(3);
     g.ask(2, CounterAction::Set(9));
     let op = g.ask(2, CounterAction::Delete);
     assert_eq!(g.value(2, op), Some(9));
     g.install(2, &[1, 2]);
-    assert_eq!(g.get(2), 0, "it begins anew");
+    assert_eq!(g.get(2), 0, "the counter restarts at its initial value");
 }
 
 #[test]
-fn of_two_parts_the_counter_that_was_changed_more_often_is_kept() {
+fn merge_keeps_the_counter_with_the_higher_version() {
     let mut g = Group::new(4);
     g.install(2, &[0, 1]);
     g.install(2, &[2, 3]);
@@ -178,7 +178,7 @@ fn of_two_parts_the_counter_that_was_changed_more_often_is_kept() {
 }
 
 #[test]
-fn a_new_coordinator_waits_for_what_the_others_have() {
+fn new_coordinator_waits_for_all_snapshots() {
     let mut g = Group::new(4);
     g.add(3);
     g.cut(2, 1);
@@ -192,7 +192,7 @@ fn a_new_coordinator_waits_for_what_the_others_have() {
 }
 
 #[test]
-fn a_request_ends_at_its_deadline() {
+fn counter_request_times_out() {
     let mut g = Group::new(2);
     g.cut(1, 0);
     let op = g.add(1);
@@ -203,7 +203,7 @@ fn a_request_ends_at_its_deadline() {
 }
 
 #[test]
-fn a_request_that_is_given_up_ends_at_once() {
+fn cancelled_counter_request_ends_immediately() {
     let mut g = Group::new(2);
     g.cut(0, 1);
     let op = g.add(1);
@@ -215,10 +215,10 @@ fn a_request_that_is_given_up_ends_at_once() {
 }
 
 #[test]
-fn requests_are_limited_to_what_coordinators_remember() {
+fn pending_requests_are_limited_to_retained_outcomes() {
     let mut g = Group::new(2);
     g.cut(1, 0);
-    for _ in 0..table::REMEMBERED {
+    for _ in 0..table::MAX_OUTCOMES {
         let op = g.add(1);
         assert_eq!(g.result(1, op), None);
     }
@@ -227,7 +227,7 @@ fn requests_are_limited_to_what_coordinators_remember() {
 }
 
 #[test]
-fn a_name_may_be_so_long_and_no_longer() {
+fn counter_name_length_is_limited() {
     let mut g = Group::new(1);
     for (op, length, fits) in [(1, MAX_NAME, true), (2, MAX_NAME + 1, false)] {
         let name = "n".repeat(length);
@@ -235,53 +235,53 @@ fn a_name_may_be_so_long_and_no_longer() {
         let call = CounterCall { name, initial: 0, action }.command(OpId(op), None);
         g.members[0].stack.submit(Time::ZERO, call);
         g.step();
-        assert_eq!(g.result(0, OpId(op)).expect("it has ended").is_ok(), fits);
+        assert_eq!(g.result(0, OpId(op)).expect("the operation has ended").is_ok(), fits);
     }
 }
 
 #[test]
-fn without_counter_in_the_stack_there_are_none() {
+fn operation_fails_without_counter_protocol() {
     let layers: Vec<Box<dyn Protocol>> =
         [Box::new(Admission::new(AdmissionConfig::default())) as _].into();
     let mut g = Group::new(1);
-    g.members = [Solo::topped(1, ours(1), layers)].into();
+    g.members = [Solo::topped(1, rgroups_id(1), layers)].into();
     g.install(1, &[0]);
     let op = g.add(0);
     assert_eq!(g.result(0, op), Some(&Err(CounterFailure::NotInStack)));
 }
 
 #[test]
-fn outside_the_primary_view_nobody_counts() {
+fn counter_operations_require_primary_view() {
     let mut g = Group::new(3);
     for i in 0..3 {
         g.claim(i, PrimaryStatus::Unknown);
     }
     let op = g.add(2);
-    assert_eq!(g.result(2, op), None, "nobody knows");
+    assert_eq!(g.result(2, op), None, "the view is not known to be primary");
     for i in 0..3 {
         g.claim(i, PrimaryStatus::Yes);
     }
     g.step();
     assert_eq!(g.value(2, op), Some(1));
     g.cut(0, 2);
-    let carried_out = g.add(2);
+    let executed = g.add(2);
     g.claim(2, PrimaryStatus::No);
     g.step();
     let unknown = CounterFailure::Unknown { asked: g.id(0) };
-    assert_eq!(g.result(2, carried_out), Some(&Err(unknown)));
+    assert_eq!(g.result(2, executed), Some(&Err(unknown)));
     let op = g.add(2);
     assert_eq!(g.result(2, op), Some(&Err(CounterFailure::NotPrimary)));
 }
 
 #[test]
-fn what_a_minority_did_not_answer_counts_for_nothing_in_the_primary_view() {
+fn unacknowledged_minority_changes_are_discarded() {
     let mut g = Group::new(3);
-    let all = |g: &mut Group, who: &[usize], primary_status| {
-        who.iter().for_each(|i| g.claim(*i, primary_status))
+    let all = |g: &mut Group, indices: &[usize], primary_status| {
+        indices.iter().for_each(|i| g.claim(*i, primary_status))
     };
     all(&mut g, &[0, 1, 2], PrimaryStatus::Yes);
     g.add(1);
-    // A carries out three increments that nobody else hears of.
+    // A executes three increments that reach no other member.
     let a = g.id(0);
     g.lose = Box::new(move |f, t, _| f == a || t == a);
     let lost: Vec<OpId> = (0..3).map(|_| g.add(0)).collect();
@@ -298,24 +298,24 @@ fn what_a_minority_did_not_answer_counts_for_nothing_in_the_primary_view() {
     g.install_view(merged, &[0, 1, 2]);
     all(&mut g, &[0, 1, 2], PrimaryStatus::Yes);
     g.step();
-    // Now A's requests, which were never answered, are carried out; once.
+    // A's three requests never got a response, and are now executed exactly once.
     assert_eq!(g.get(1), 104);
 }
 
-/// A member of ours, alone with a JGroups member, which is played by the test.
+/// Creates a group of one rgroups member and one JGroups member, which the test simulates.
 fn mixed(java_leads: bool) -> (Group, usize) {
-    let mut g = Group::of(&[ours(1)], 1);
-    let order = if java_leads { [id(9), ours(1)] } else { [ours(1), id(9)] };
+    let mut g = Group::of(&[rgroups_id(1)], 1);
+    let order = if java_leads { [id(9), rgroups_id(1)] } else { [rgroups_id(1), id(9)] };
     g.members[0].install(Arc::new(View::new(1, order[0], order)));
     (g, 0)
 }
 
-/// What was sent to the JGroups member since the last time, by `i`.
-fn told(g: &mut Group, i: usize) -> Vec<CounterPayload> {
+/// Returns the payloads that member `i` has sent to the JGroups member since the last call.
+fn sent_to_java(g: &mut Group, i: usize) -> Vec<CounterPayload> {
     let sent = g.members[i].sent();
     let to_java = |m: &Message| m.dest.as_ref().and_then(wire::Address::uuid) == Some(id(9));
     let read = |m: Message| CounterPayload::from_bytes(m.body.as_bytes().expect("bytes").clone());
-    sent.into_iter().filter(to_java).map(|m| read(m).expect("JGroups can read it")).collect()
+    sent.into_iter().filter(to_java).map(|m| read(m).expect("a valid JGroups payload")).collect()
 }
 
 fn from_java(g: &mut Group, i: usize, payload: &CounterPayload) {
@@ -326,24 +326,27 @@ fn from_java(g: &mut Group, i: usize, payload: &CounterPayload) {
 }
 
 #[test]
-fn a_backup_of_jgroups_says_that_it_has_a_change_by_reconciling() {
+fn jgroups_backup_acknowledges_by_reconciling() {
     let (mut g, a) = mixed(false);
-    assert!(matches!(told(&mut g, a)[..], [CounterPayload::Reconcile(_)]), "what do you have?");
+    assert!(
+        matches!(sent_to_java(&mut g, a)[..], [CounterPayload::Reconcile(_)]),
+        "expected a reconciliation request"
+    );
     from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
-    let ready = told(&mut g, a);
+    let ready = sent_to_java(&mut g, a);
     assert!(ready.contains(&CounterPayload::ResendPending), "{ready:?}");
     from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
     let op = OpId(50);
     let action = CounterAction::AddAndGet(1);
     let call = CounterCall { name: "c".into(), initial: 4, action }.command(op, None);
     g.members[a].stack.submit(Time::ZERO, call);
-    // The counter is made and then changed, each when the backup has what came before.
+    // The counter is created and then incremented. Each step waits for the backup's response.
     for value in [4, 5] {
-        let said = told(&mut g, a);
+        let payloads = sent_to_java(&mut g, a);
         let version = value - 3;
         let c = NamedCounter { name: "c".into(), value, version };
         let all = CounterPayload::Reconcile([c.clone()].into());
-        assert_eq!(said, [CounterPayload::Update(c), all]);
+        assert_eq!(payloads, [CounterPayload::Update(c), all]);
         g.drain();
         assert_eq!(g.result(a, op), None);
         from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
@@ -353,7 +356,7 @@ fn a_backup_of_jgroups_says_that_it_has_a_change_by_reconciling() {
 }
 
 #[test]
-fn a_backup_of_jgroups_that_says_nothing_is_gone_on_without() {
+fn silent_jgroups_backup_is_skipped() {
     let (mut g, a) = mixed(false);
     let op = OpId(50);
     let action = CounterAction::AddAndGet(1);
@@ -367,7 +370,7 @@ fn a_backup_of_jgroups_that_says_nothing_is_gone_on_without() {
 }
 
 #[test]
-fn a_coordinator_of_jgroups_is_not_asked_twice_to_change_something() {
+fn change_is_not_resent_to_jgroups_coordinator() {
     let (mut g, a) = mixed(true);
     let call = |op, action| {
         let timeout = Some(60 * SECOND);
@@ -375,34 +378,34 @@ fn a_coordinator_of_jgroups_is_not_asked_twice_to_change_something() {
     };
     g.members[a].stack.submit(Time::ZERO, call(50, CounterAction::Get));
     g.members[a].stack.submit(Time::ZERO, call(51, CounterAction::Set(3)));
-    let asked = told(&mut g, a);
+    let asked = sent_to_java(&mut g, a);
     assert_eq!(asked.len(), 2);
     from_java(&mut g, a, &CounterPayload::ResendPending);
-    assert_eq!(told(&mut g, a), asked[..1], "reading twice does no harm");
-    // The next coordinator cannot know whether it was done.
-    g.install_view(View::new(2, ours(1), [ours(1)]), &[0]);
+    assert_eq!(sent_to_java(&mut g, a), asked[..1], "only the read is resent");
+    // The next coordinator cannot know whether the change was executed.
+    g.install_view(View::new(2, rgroups_id(1), [rgroups_id(1)]), &[0]);
     assert_eq!(g.value(a, OpId(50)), Some(0));
     let answer = g.result(a, OpId(51)).cloned();
     assert_eq!(answer, Some(Err(CounterFailure::Unknown { asked: id(9) })));
 }
 
 #[test]
-fn a_new_coordinator_of_jgroups_is_asked_when_it_is_ready() {
-    let mut g = Group::of(&[ours(1), ours(3)], 1);
-    g.install_view(View::new(1, ours(1), [ours(1), id(9), ours(3)]), &[0, 1]);
+fn requests_wait_until_jgroups_coordinator_is_ready() {
+    let mut g = Group::of(&[rgroups_id(1), rgroups_id(3)], 1);
+    g.install_view(View::new(1, rgroups_id(1), [rgroups_id(1), id(9), rgroups_id(3)]), &[0, 1]);
     g.members.remove(0);
     g.results.remove(0);
-    g.install_view(View::new(2, id(9), [id(9), ours(3)]), &[0]);
+    g.install_view(View::new(2, id(9), [id(9), rgroups_id(3)]), &[0]);
     let call = CounterCall { name: "c".into(), initial: 0, action: CounterAction::AddAndGet(1) }
         .command(OpId(50), None);
     g.members[0].stack.submit(Time::ZERO, call);
-    assert_eq!(told(&mut g, 0), []);
+    assert_eq!(sent_to_java(&mut g, 0), []);
     from_java(&mut g, 0, &CounterPayload::ResendPending);
-    assert!(matches!(told(&mut g, 0)[..], [CounterPayload::Ask { .. }]));
+    assert!(matches!(sent_to_java(&mut g, 0)[..], [CounterPayload::Ask { .. }]));
 }
 
 #[test]
-fn a_function_of_java_is_refused_in_words() {
+fn java_function_is_refused_with_a_message() {
     let (mut g, a) = mixed(false);
     g.run(25 * SECOND);
     let owner = CounterOwner { member: Some(id(9).into()), request: 1 };
@@ -413,27 +416,27 @@ fn a_function_of_java_is_refused_in_words() {
         .with_flags(Flags::empty())
         .with_header(ProtId::COUNTER, Header::Counter);
     g.members[a].arrive(9, m);
-    let said = told(&mut g, a);
-    let [CounterPayload::Failed { error: Some(why), .. }] = &said[..] else {
-        panic!("{said:?}");
+    let payloads = sent_to_java(&mut g, a);
+    let [CounterPayload::Failed { error: Some(why), .. }] = &payloads[..] else {
+        panic!("{payloads:?}");
     };
-    assert!(why.contains("function of Java"), "{why}");
+    assert!(why.contains("Java function"), "{why}");
 }
 
-fn steps() -> Vec<OwnPayload> {
+fn steps() -> Vec<ExtensionPayload> {
     let state = State { value: Some(-5), version: 3 };
-    let change = Change { name: "c".into(), state, owner: ours(1), request: 2, value: 7 };
+    let change = Change { name: "c".into(), state, owner: rgroups_id(1), request: 2, value: 7 };
     let mut table = Table::default();
     table.apply(&change);
     let gone = State { value: None, version: 9 };
     table.apply(&Change { name: "d".into(), state: gone, ..change.clone() });
-    let copy = Copy { whole: true, stamp: 4, table };
-    let view = ViewId { creator: ours(2), id: 12 };
-    let step = |step| OwnPayload { view, step };
+    let snapshot = Snapshot { complete: true, stamp: 4, table };
+    let view = ViewId { creator: rgroups_id(2), id: 12 };
+    let step = |step| ExtensionPayload { view, step };
     [
         step(Step::Ask),
-        step(Step::Have(copy.clone())),
-        step(Step::All { seq: 5, copy }),
+        step(Step::Have(snapshot.clone())),
+        step(Step::All { seq: 5, snapshot }),
         step(Step::Next { seq: 6, change }),
         step(Step::Acked(6)),
     ]
@@ -441,17 +444,17 @@ fn steps() -> Vec<OwnPayload> {
 }
 
 #[test]
-fn steps_are_read_as_they_were_written_and_no_part_of_them_is() {
+fn counter_payloads_round_trip_and_reject_truncation() {
     for step in steps() {
         let bytes = step.to_bytes();
-        assert_eq!(OwnPayload::from_bytes(bytes.clone()).as_ref(), Ok(&step));
+        assert_eq!(ExtensionPayload::from_bytes(bytes.clone()).as_ref(), Ok(&step));
         for n in 0..bytes.len() {
-            assert!(OwnPayload::from_bytes(bytes.slice(..n)).is_err(), "{step:?} cut at {n}");
+            assert!(ExtensionPayload::from_bytes(bytes.slice(..n)).is_err(), "{step:?} cut at {n}");
         }
     }
     let hex: std::string::String =
         steps()[4].to_bytes().iter().map(|b| std::format!("{b:02x}")).collect();
-    // As docs/reference/wire-extensions.md shows it, with the identity of member 2.
+    // The vector of docs/reference/wire-extensions.md, with member 2 as the view's creator.
     assert_eq!(&hex[..4], "0305");
     assert_eq!(&hex[36..], "000000000000000c0000000000000006");
 }

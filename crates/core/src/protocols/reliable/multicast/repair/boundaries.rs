@@ -1,8 +1,9 @@
-//! Where each sender's multicasts of a synchronous merged view begin (decision 059).
+//! The sequence numbers at which each sender's multicasts in a synchronous merged view begin
+//! (decision 059).
 //!
 //! The merge digest is collected before the members stop sending, so it also admits multicasts that
-//! their senders' side delivers before the merged view. Members that a merge reunites therefore tell
-//! each other the last sequence number that they used before it, and their windows start there.
+//! their senders' subgroup delivers before the merged view. Members that a merge reunites therefore
+//! exchange the last sequence number that they used before it, and their windows start there.
 
 use super::super::ReliableMulticast;
 use super::payload;
@@ -14,7 +15,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The boundaries of the last synchronous merged view that this member accepted.
 ///
-/// They outlive the installation of the view, because a slower member may still ask for ours.
+/// They outlive the installation of the view, because a slower member may still request
+/// this member's boundary.
 #[derive(Debug)]
 pub(super) struct Boundaries {
     view: ViewId,
@@ -22,7 +24,7 @@ pub(super) struct Boundaries {
     own: i64,
     known: BTreeMap<Uuid, i64>,
     missing: BTreeSet<Uuid>,
-    /// The view no longer waits for `missing`.
+    /// Whether the view has stopped waiting for `missing`.
     timed_out: bool,
 }
 
@@ -34,18 +36,18 @@ impl Boundaries {
 }
 
 impl super::Repair {
-    /// The boundaries of the pending view, if that is a synchronous merged view.
+    /// Returns the boundaries of the pending view, if that is a synchronous merged view.
     fn pending_boundaries(&self) -> Option<&Boundaries> {
         let view = self.run.as_ref()?.view.id;
         self.boundaries.as_ref().filter(|b| b.view == view)
     }
 
-    /// Whether the pending view waits for a member of another subgroup.
+    /// Returns whether the pending view waits for a member of another subgroup.
     pub(super) fn awaits_boundaries(&self) -> bool {
         self.pending_boundaries().is_some_and(|b| !b.timed_out && !b.missing.is_empty())
     }
 
-    /// Where the window of `member` starts in the installed view, if that is a merged view.
+    /// Returns where the window of `member` starts in the installed view, if that is a merged view.
     pub(in super::super) fn boundary_of(&self, member: Uuid, group: &Group) -> Option<SeqnoPair> {
         let installed = group.view.as_ref()?.id;
         let last = *self.boundaries.as_ref().filter(|b| b.view == installed)?.known.get(&member)?;
@@ -54,7 +56,7 @@ impl super::Repair {
 }
 
 impl ReliableMulticast {
-    /// Asks the members whose boundary is missing, or gives up on them if `timed_out`.
+    /// Requests the missing boundaries, or gives up on them if `timed_out`.
     pub(super) fn request_boundaries(&mut self, timed_out: bool, cx: &mut Cx<'_>) {
         let waits = self.repair.awaits_boundaries();
         let Some(boundaries) = self.repair.boundaries.as_mut().filter(|_| waits) else { return };
@@ -68,8 +70,8 @@ impl ReliableMulticast {
         }
     }
 
-    /// A request that arrives before this member has accepted the view is dropped: our own request
-    /// will carry the answer.
+    /// Handles a boundary from `src`. A request that arrives before this member has accepted the
+    /// view is dropped, because this member's own request will carry its boundary.
     pub(super) fn receive_boundary(
         &mut self,
         src: Uuid,
@@ -96,7 +98,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// Whether every reunited member's window will start exactly at its boundary in `view`.
+    /// Returns whether every reunited member's window will start exactly at its boundary in `view`.
     pub(super) fn starts_at_boundaries(&self, view: ViewId) -> bool {
         let overrun = |(member, last): (&Uuid, &i64)| {
             self.repair.window(*member).is_some_and(|w| after(w.delivered(), *last))

@@ -1,11 +1,11 @@
-//! The part of the decider: it waits for the reports, fetches what it lacks, and decides when it
-//! depends on nobody any more.
+//! The decider's role: collects the reports, fetches the messages it lacks, and decides once it no
+//! longer depends on any other member.
 
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
-use super::decision::Heard;
+use super::decision::Reporters;
 use super::payload::{Cut, Holding, Report};
-use super::{MISSES_VIEW, PATIENCE, Step, decision};
+use super::{MISSES_VIEW, PEER_TIMEOUT, Step, decision};
 use crate::types::capabilities;
 use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
@@ -14,14 +14,14 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
-    /// Goes on to fetching when everybody has reported, or has had the time to.
+    /// Starts fetching once all survivors have reported or the timeout has expired.
     pub(super) fn collect(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let own = self.repair.own_report();
         let silent = self.repair.silent(local);
         let Some(run) = &mut self.repair.run else { return };
         let reports = &self.repair.reports;
-        let about_it = || reports.iter().filter(|(_, (id, _))| *id == run.view.id);
+        let for_view = || reports.iter().filter(|(_, (id, _))| *id == run.view.id);
         #[cfg(feature = "mutants")]
         let silent = match cx.mutant(crate::stack::mutants::Mutant::ReportsNotAwaited) {
             true => Vec::new(),
@@ -30,36 +30,37 @@ impl ReliableMulticast {
         if !silent.is_empty() && run.collects_until(local).is_none_or(|until| cx.now < until) {
             if cx.now.since(run.view_sent_at) >= MISSES_VIEW {
                 run.view_sent_at = cx.now;
-                cx.raise(Dir::Up, FlushEvent::MissesView(silent));
+                cx.raise(Dir::Up, FlushEvent::ViewMissingAt(silent));
             }
             return;
         }
-        let heard = |of: Uuid| match silent.is_empty()
+        let reporters = |of: Uuid| match silent.is_empty()
             && (run.parted.is_empty() || run.apart().contains(&of))
         {
-            true if run.foreign => Heard::AllOfOurs,
-            true => Heard::All,
-            false => Heard::Some,
+            true if run.foreign => Reporters::AllRgroups,
+            true => Reporters::All,
+            false => Reporters::Some,
         };
         let repairs = capabilities::repairs_tails(local);
-        // What is decided here stands, whatever another part of a merge has decided.
+        // An existing local decision is final, regardless of the decisions of another subgroup.
         let cuts = own.windows.iter().filter(|w| w.cut.is_none()).filter_map(|w| {
-            let others = about_it().filter_map(|(_, (_, r))| r.of(w.of));
+            let others = for_view().filter_map(|(_, (_, r))| r.of(w.of));
             let holdings: Vec<&Holding> = core::iter::once(w).chain(others).collect();
             let decide = if repairs { decision::cut } else { decision::comparison };
-            Some((w.of, decide(&holdings, heard(w.of))?))
+            Some((w.of, decide(&holdings, reporters(w.of))?))
         });
         let cuts: Vec<(Uuid, Cut)> = cuts.collect();
         if !repairs {
             return self.settle(&cuts, cx);
         }
-        let patience = run.synchrony.as_ref().map_or(PATIENCE, |s| s.patience);
-        run.step = Step::Fetching { cuts, until: cx.now + patience, attempts: 0 };
+        let timeout = run.synchrony.as_ref().map_or(PEER_TIMEOUT, |s| s.timeout);
+        run.step = Step::Fetching { cuts, until: cx.now + timeout, attempts: 0 };
         self.cut_survivors(cx);
         self.fetch(cx);
     }
 
-    /// Decides, or asks for what it lacks itself. What nobody gives in time the decision does without.
+    /// Requests the messages that the decider lacks, or decides if it has them all. Messages that
+    /// do not arrive in time are removed from the decision.
     pub(super) fn fetch(&mut self, cx: &mut Cx<'_>) {
         let missing = self.missing();
         let Some(run) = &mut self.repair.run else { return };
@@ -94,7 +95,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// What is to be fetched still, by former member.
+    /// Returns the sequence numbers that remain to be fetched, by excluded member.
     fn missing(&self) -> BTreeMap<Uuid, Vec<i64>> {
         let lacking = |(of, cut): &(Uuid, Cut)| {
             let window = &self.repair.frozen.get(of)?.sender.window;
@@ -104,14 +105,14 @@ impl ReliableMulticast {
         self.planned().iter().filter_map(lacking).collect()
     }
 
-    /// Something of what was to be fetched came: decides if it was the last.
+    /// Handles the arrival of fetched messages, and decides if none is missing any more.
     pub(super) fn fetched(&mut self, cx: &mut Cx<'_>) {
         if !self.planned().is_empty() && self.has_all_planned() {
             self.decide(cx);
         }
     }
 
-    /// Whether nothing is to be fetched any more.
+    /// Returns whether all messages of the planned cuts have been fetched.
     pub(super) fn has_all_planned(&self) -> bool {
         self.planned().iter().all(|(of, cut)| {
             let frozen = self.repair.frozen.get(of);
@@ -119,7 +120,7 @@ impl ReliableMulticast {
         })
     }
 
-    /// What will be decided as soon as everything that it names is here.
+    /// Returns the cuts that will be decided once all their messages have been fetched.
     fn planned(&self) -> &[(Uuid, Cut)] {
         match self.repair.run.as_ref().map(|r| &r.step) {
             Some(Step::Fetching { cuts, .. }) => cuts,
@@ -129,7 +130,8 @@ impl ReliableMulticast {
 
     pub(super) fn decide(&mut self, cx: &mut Cx<'_>) {
         if !self.has_all_of_survivors() {
-            // They were asked for, and the last one leads here again.
+            // The missing messages have been requested, and the arrival of the last one calls this
+            // again.
             return;
         }
         let cuts = self.planned().to_vec();

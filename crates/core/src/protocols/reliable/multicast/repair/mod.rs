@@ -1,26 +1,31 @@
-//! Tail repair: before a view without some members is installed, those that stay agree on which of
-//! their last messages everybody delivers, and give each other what is missing. The original sender
-//! cannot be asked any more; what anybody kept, all get.
+//! Tail repair: agreement on the last messages of members that a view excludes.
 //!
-//! GMS hands down the accepted view ([`FlushEvent::Freeze`](crate::FlushEvent::Freeze)) and installs it when it
-//! hears [`FlushEvent::Repaired`](crate::FlushEvent::Repaired). In between nothing of the excluded members is
-//! accepted but what survivors send again. One survivor decides, the first of the view that knows
-//! this protocol: the others report what they hold, it collects the union, fetches what it lacks
-//! itself, and answers each report with the missing messages and the decision. Whoever has a decision
-//! keeps it, with the messages, until the first stability in a later view; so whoever comes late,
-//! and whoever takes over from a decider that died, learns the same. But it tells only those who
-//! wait for a view that it has itself installed since: where a group parts, both sides decide about
-//! the members that both have lost, and the one's decision is not the other's. A merged view brings
-//! the sides together; who comes from another one is not asked.
+//! The original sender can no longer retransmit. Before the view is installed, the surviving
+//! members therefore agree on which of its messages to deliver, and retransmit them to each other.
 //!
-//! Members that keep no copies (NAKACK4) run the same exchange, but only compare what they have
-//! delivered: the decision is certain if that is the same everywhere (decision 061).
+//! GMS passes down the accepted view ([`FlushEvent::Freeze`](crate::FlushEvent::Freeze)) and
+//! installs it on [`FlushEvent::Repaired`](crate::FlushEvent::Repaired). In between, messages of
+//! excluded members are accepted only as retransmissions from survivors. The first survivor in the
+//! view that supports this protocol is the *decider*. The others report the messages they hold. The
+//! decider computes the union, fetches the messages it lacks, and answers each report with the
+//! missing messages and the decision.
 //!
-//! Every wait ends: after [`PATIENCE`] a silent decider is replaced by the next, a silent survivor
-//! decided without; after three times that long a member installs the view with what it has. Such
-//! decisions are marked ([`Cut::certain`]), and whoever acts on one says so
-//! ([`Trace::FlushIncomplete`]) and counts it. [`decision`] is the rule, [`payload`] what travels,
-//! [`decider`] and [`survivor`] the two parts that members play.
+//! Every member retains a decision and its messages until the first stability in a later view, so a
+//! slow member, or the successor of a failed decider, learns the same decision. A member shares a
+//! decision only for views that it has installed since. In a partition, each side decides
+//! separately about the members that both sides lost, and the decisions may differ. After a merge,
+//! members from other subgroups are not consulted.
+//!
+//! Members that retain no messages (NAKACK4) run the same exchange, but only compare the messages
+//! they have delivered. The decision is certain if those are the same everywhere (decision 061).
+//!
+//! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive decider,
+//! and a decider proceeds without an unresponsive survivor. After three times that long, a member
+//! installs the view with the messages it has. Such decisions are marked as not [`Cut::certain`],
+//! and a member that applies one counts it and emits [`Trace::FlushIncomplete`].
+//!
+//! [`decision`] contains the rule, [`payload`] the wire format, and [`decider`] and [`survivor`]
+//! the two roles.
 
 mod boundaries;
 mod decider;
@@ -49,34 +54,35 @@ pub(crate) use ranges::Ranges;
 use ranges::after;
 use synchrony::{Gate, Synchrony};
 
-/// While a view waits: reports and requests are repeated.
+/// Timer that repeats reports and requests while a view is pending.
 pub(super) const REPAIR: TimerKey = TimerKey(5);
 const REPEAT: Duration = Duration::from_millis(100);
 /// A survivor that has not reported for this long may have missed the view.
 const MISSES_VIEW: Duration = Duration::from_millis(200);
-/// How long a silent member is waited for.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How many members may decide, one after the other.
-const DECIDERS: usize = 3;
-/// How long a member that keeps no copies remembers a decision. Without stability, it cannot
+/// How long to wait for an unresponsive member.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of successive deciders.
+const MAX_DECIDERS: usize = 3;
+/// How long a member that retains no messages remembers a decision. Without stability, it cannot
 /// know when the last request has arrived.
-const REMEMBERED: Duration = Duration::from_secs(60);
-/// How many views are remembered for which a decision holds.
-const MOST_VIEWS: usize = 64;
+const DECISION_RETENTION: Duration = Duration::from_secs(60);
+/// Maximum number of remembered views for which a decision is valid.
+const MAX_VIEWS: usize = 64;
 
-/// The state of the repair.
+/// The tail repair state.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// Windows of members that are gone, kept for those who come late.
+    /// The windows of excluded members, retained for survivors that report late.
     frozen: BTreeMap<Uuid, Frozen>,
     run: Option<Run>,
-    /// The latest report of each member, which may be ahead of our own acceptance of the view.
+    /// The latest report of each member. It may concern a view that this member has not accepted
+    /// yet.
     reports: BTreeMap<Uuid, (ViewId, Report)>,
-    /// The views that this member has installed since there are frozen windows: what was decided
-    /// holds for these.
+    /// The views that this member has installed while it had frozen windows. Its decisions are
+    /// valid for these views.
     installed: BTreeSet<ViewId>,
     gate: Gate,
-    /// What the last synchronous change of the view came to: up to where each survivor is heard.
+    /// The result of the last synchronous view change: the cut for each survivor's messages.
     together: Option<(ViewId, Vec<(Uuid, Cut)>)>,
     boundaries: Option<Boundaries>,
     pub(super) counters: Counters,
@@ -98,29 +104,31 @@ struct Frozen {
     since: Time,
 }
 
-/// A view waits for the decision.
+/// A repair in progress for a pending view.
 #[derive(Debug)]
 struct Run {
     view: Arc<View>,
     excluded: Vec<Uuid>,
-    /// The survivors that take part, in the order of the view; this member among them. Those that a
-    /// merge brings back are none: they lost the excluded members elsewhere, and decided there.
+    /// The participating survivors in view order, including this member. Members that a merge
+    /// brings back are not included, because they lost the excluded members in another partition
+    /// and decided there.
     survivors: Vec<Uuid>,
-    /// Those members, who may have delivered what nobody here has, or less.
+    /// The members that a merge brings back. They may have delivered more or fewer messages than
+    /// the survivors.
     parted: Vec<Uuid>,
     /// Members that joined with a view that this member skips, and have multicast since.
     early_joiners: Vec<Uuid>,
-    /// Members of JGroups stay too, of whom nobody knows what they delivered.
+    /// Whether JGroups members survive too. Their deliveries are unknown.
     foreign: bool,
-    /// The survivors agree on their own messages too.
+    /// Present if the survivors also agree on their own messages.
     synchrony: Option<Synchrony>,
     since: Time,
     step: Step,
     view_sent_at: Time,
     reported_at: Option<Time>,
-    /// The first message that was missing when a decision last came.
+    /// The first message that was missing when the last decision arrived.
     lacked: Option<(Uuid, i64)>,
-    /// How often it was the same as the time before.
+    /// How many decisions arrived with the same message missing as before.
     stuck: usize,
 }
 
@@ -128,77 +136,78 @@ struct Run {
 enum Step {
     /// Reporting to the decider, or waiting for reports as the decider.
     Reporting,
-    /// As the decider: these messages are still to be fetched.
+    /// The decider is fetching the messages of `cuts` that it lacks.
     Fetching { cuts: Vec<(Uuid, Cut)>, until: Time, attempts: usize },
 }
 
 impl Run {
-    /// Whether the survivors agree on what `m` sent, who is gone or was.
+    /// Returns whether this repair decides on the tail of `m`, an excluded or reunited member.
     fn decides_on(&self, m: Uuid) -> bool {
         self.excluded.contains(&m) || self.apart().contains(&m)
     }
 
-    /// Members that a merge brings back and on whom the survivors agree all the same, because they are to
-    /// have delivered the same of everybody: what these sent until they were lost.
+    /// Returns the reunited members whose tails are decided too. View synchrony requires the
+    /// survivors to deliver the same messages from every sender, including those that these members
+    /// sent before the partition.
     fn apart(&self) -> &[Uuid] {
         if self.synchrony.is_some() { &self.parted } else { &[] }
     }
 
-    /// The place of a member among the survivors.
+    /// Returns the position of `m` among the survivors.
     fn rank(&self, m: Uuid) -> usize {
         self.survivors.iter().position(|s| *s == m).unwrap_or(usize::MAX)
     }
 
-    /// Whose turn it is to decide, counted from 0.
+    /// Returns the rank of the survivor that is due to decide at `now`.
     fn turn(&self, now: Time) -> usize {
-        let passed = now.since(self.since).as_nanos() / PATIENCE.as_nanos();
+        let passed = now.since(self.since).as_nanos() / PEER_TIMEOUT.as_nanos();
         usize::try_from(passed).unwrap_or(usize::MAX)
     }
 
-    /// Whether `local` decides now.
+    /// Returns whether `local` acts as a decider at `now`.
     fn decides(&self, local: Uuid, now: Time) -> bool {
         if self.synchrony.is_some() {
             return self.rank(local) == 0;
         }
-        self.rank(local) <= self.turn(now).min(DECIDERS - 1)
+        self.rank(local) <= self.turn(now).min(MAX_DECIDERS - 1)
     }
 
-    /// To whom this member reports.
+    /// Returns the member that `local` reports to.
     fn decider(&self, local: Uuid, now: Time) -> Option<Uuid> {
         if self.synchrony.is_some() {
             return self.survivors.first().copied().filter(|m| *m != local);
         }
-        let last = self.rank(local).min(DECIDERS).checked_sub(1)?;
+        let last = self.rank(local).min(MAX_DECIDERS).checked_sub(1)?;
         self.survivors.get(self.turn(now).min(last)).copied()
     }
 
-    /// When `local`, as the decider, stops waiting for reports.
+    /// Returns when `local`, as the decider, stops waiting for reports.
     fn collects_until(&self, local: Uuid) -> Option<Time> {
         match &self.synchrony {
             Some(synchrony) => synchrony.collects_until,
-            None => Some(self.since + PATIENCE * (self.rank(local) as u32 + 1)),
+            None => Some(self.since + PEER_TIMEOUT * (self.rank(local) as u32 + 1)),
         }
     }
 }
 
 impl Repair {
-    /// The window of an excluded member.
+    /// Returns the window of an excluded member.
     pub(super) fn window(&self, of: Uuid) -> Option<&super::Window> {
         self.frozen.get(&of).map(|f| &f.sender.window)
     }
 
-    /// Whether a view waits.
+    /// Returns whether a repair is in progress.
     pub(super) fn is_running(&self) -> bool {
         self.run.is_some()
     }
 
-    /// Whether a view waits that no installed view has superseded.
+    /// Returns whether a repair is in progress for a view that no installed view has superseded.
     pub(super) fn is_pending(&self, group: &Group) -> bool {
         let installed = group.view.as_ref().map(|view| view.id.id);
         self.run.as_ref().is_some_and(|run| Some(run.view.id.id) > installed)
     }
 
-    /// Whether a merged view is accepted and not installed yet.
+    /// Returns whether a merged view is accepted but not yet installed.
     pub(super) fn awaits_merge(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.view.is_merge())
     }
@@ -207,19 +216,19 @@ impl Repair {
         self.frozen.iter().map(|(m, f)| (m, &f.sender))
     }
 
-    /// Memory that is held for latecomers: payload bytes and messages.
+    /// Returns the payload bytes and the number of messages retained in frozen windows.
     pub(super) fn held(&self) -> (u64, u64) {
         let windows = self.frozen.values().map(|f| &f.sender.window);
         windows.fold((0, 0), |(b, n), w| (b + w.bytes(), n + w.messages()))
     }
 
-    /// What this member holds of those who are gone.
+    /// Returns this member's report on the excluded members.
     fn own_report(&self) -> Report {
         let windows = self.frozen.iter().map(|(m, f)| f.sender.window.holding(*m, f.cut.clone()));
         Report { windows: windows.collect(), own: None }
     }
 
-    /// The other survivors that have not reported about the view that waits.
+    /// Returns the other survivors that have not reported for the pending view.
     fn silent(&self, local: Uuid) -> Vec<Uuid> {
         let Some(run) = &self.run else { return Vec::new() };
         let whole = |r: &Report| run.synchrony.is_none() || r.own.is_some();
@@ -228,52 +237,57 @@ impl Repair {
         self.awaited().into_iter().filter(|m| *m != local && !has(m)).collect()
     }
 
-    /// The window of a member that was excluded by a view which another one replaced before anything
-    /// was decided, and the other one contains the member: as if nothing had been.
+    /// Unfreezes the window of `m` if its tail is undecided. This happens when the view that
+    /// excluded `m` is replaced by one that contains it.
     fn undo(&mut self, m: Uuid) -> Option<Sender> {
         let undecided = self.frozen.get(&m).is_some_and(|f| f.cut.is_none());
         if undecided { self.frozen.remove(&m).map(|f| f.sender) } else { None }
     }
 
-    /// A view was installed without waiting, in the place of one that waited: nobody was left to agree
-    /// with. What was not decided never will be, and a later view has nothing to ask about it.
+    /// Drops the undecided frozen windows that no repair is waiting for.
+    ///
+    /// They remain when a pending view is replaced by one that needs no repair, because no other
+    /// survivor is left. They will never be decided, and must not be reported for a later view.
     fn forget_undecided(&mut self) {
         let waits = |m: &Uuid| self.run.as_ref().is_some_and(|r| r.decides_on(*m));
         self.frozen.retain(|m, f| f.cut.is_some() || waits(m));
     }
 
-    /// Notes that what is decided holds for this view too.
+    /// Records that the current decisions are also valid for `view`.
     fn holds_for(&mut self, view: ViewId) {
         if self.frozen.is_empty() {
             return;
         }
         self.installed.insert(view);
-        if self.installed.len() > MOST_VIEWS {
+        if self.installed.len() > MAX_VIEWS {
             self.installed.pop_first();
         }
     }
 }
 
 impl ReliableMulticast {
-    /// GMS has accepted a view that excludes members, or one that is to be installed by all together:
-    /// then `patience` is how long a silent member is waited for.
-    pub(super) fn freeze(&mut self, view: &Arc<View>, patience: Option<Duration>, cx: &mut Cx<'_>) {
+    /// Starts the repair for a view that GMS has accepted and that excludes members or is
+    /// synchronous. For a synchronous view, `timeout` is how long to wait for an unresponsive
+    /// member.
+    pub(super) fn freeze(&mut self, view: &Arc<View>, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(current) = cx.group().view.clone() else { return };
         let excluded = current.without(view);
-        self.take_back(&view.members, cx);
+        self.restore_windows(&view.members, cx);
         if !capabilities::repairs_tails(local) {
-            self.repair.frozen.retain(|_, f| f.cut.is_none() || cx.now.since(f.since) < REMEMBERED);
+            self.repair
+                .frozen
+                .retain(|_, f| f.cut.is_none() || cx.now.since(f.since) < DECISION_RETENTION);
         }
         let takes_part = |m: &Uuid| *m == local || capabilities::share_tails(local, *m);
-        let stay = view.members.iter().copied().filter(|m| current.contains(*m));
-        let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) = stay.partition(takes_part);
+        let surviving = view.members.iter().copied().filter(|m| current.contains(*m));
+        let (participants, foreign): (Vec<Uuid>, Vec<Uuid>) = surviving.partition(takes_part);
         let (survivors, parted): (Vec<Uuid>, Vec<Uuid>) =
-            ours.into_iter().partition(|m| view.together(local, *m));
-        let synchrony = patience.map(|patience| Synchrony::new(patience, view, &survivors, cx.now));
+            participants.into_iter().partition(|m| view.together(local, *m));
+        let synchrony = timeout.map(|timeout| Synchrony::new(timeout, view, &survivors, cx.now));
         let skips = !view.is_merge() && view.id.id.saturating_sub(current.id.id) > 1;
         let mut early_joiners = view.without(&current);
-        early_joiners.retain(|m| skips && self.heard.has_multicast(*m));
+        early_joiners.retain(|m| skips && self.non_members.has_multicast(*m));
         let run = self.repair.run.insert(Run {
             early_joiners,
             view: Arc::clone(view),
@@ -301,75 +315,78 @@ impl ReliableMulticast {
                 self.repair.frozen.insert(*m, Frozen { sender, cut: None, since: cx.now });
             }
         }
-        if patience.is_some() && view.is_merge() {
+        if timeout.is_some() && view.is_merge() {
             self.repair.boundaries = Some(Boundaries::new(view, local, self.own.window.received()));
         }
         self.repair.counters.runs += 1;
         self.repair.reports.retain(|_, (id, _)| id.id >= view.id.id);
         cx.trace(|| Trace::TailRepair { view: view.id, step: "frozen" });
-        match patience {
-            Some(_) => self.repair.gate.shut(),
-            // An ordinary view takes the place of one that was to be synchronous.
+        match timeout {
+            Some(_) => self.repair.gate.close(),
+            // An ordinary view may be replacing a pending synchronous one.
             None => self.thaw(cx),
         }
         self.proceed(cx);
     }
 
-    /// Does what is due: now, every [`REPEAT`], and when something arrives.
+    /// Advances the repair. Called when it starts and then every [`REPEAT`].
     pub(super) fn proceed(&mut self, cx: &mut Cx<'_>) {
         let Some(run) = &self.repair.run else { return };
         let local = cx.local();
         cx.arm(REPAIR, cx.now + REPEAT);
         if run.synchrony.is_some() {
-            return self.proceed_together(cx);
+            return self.proceed_synchronous(cx);
         }
         if run.decides(local, cx.now) {
             match run.step {
                 Step::Reporting => self.collect(cx),
                 Step::Fetching { .. } => self.fetch(cx),
             }
-        } else if run.turn(cx.now) >= DECIDERS {
-            self.go_on_alone(cx);
+        } else if run.turn(cx.now) >= MAX_DECIDERS {
+            self.decide_alone(cx);
         } else {
             self.send_report(cx);
         }
     }
 
-    /// A decision: delivers what it says of each sender. Says so if not all may have the same.
+    /// Applies a decision by delivering the messages of each cut. Notifies the application if
+    /// members may have delivered different messages.
     fn settle(&mut self, cuts: &[(Uuid, Cut)], cx: &mut Cx<'_>) {
         let Some(mut run) = self.repair.run.take() else { return };
         cx.disarm(REPAIR);
-        let (mut unknown, mut alike) = (Vec::new(), true);
+        let (mut unknown, mut consistent) = (Vec::new(), true);
         for (of, cut) in cuts {
             let Some(frozen) = self.repair.frozen.get_mut(of) else { continue };
             if frozen.cut.is_some() {
                 continue;
             }
             let window = &mut frozen.sender.window;
-            // What only members of JGroups have got of a sequencer they do not forward again, though they stay.
+            // If only JGroups members received a sequencer's message, they do not forward it again,
+            // even though they survive.
             let ordered = cx.ask_above(|reply| Query::Sequencer(reply)) == Some(Some(*of));
             let (own, repairs) =
                 (window.holding(*of, None), capabilities::repairs_tails(cx.local()));
             let differs = if repairs { own.exceeds(cut) } else { !own.has_delivered(cut) };
             if !cut.certain || (ordered && run.foreign) || differs {
                 match run.apart().contains(of) {
-                    true => alike = false,
+                    true => consistent = false,
                     false => unknown.push(*of),
                 }
             }
             frozen.cut = Some(cut.clone());
             match repairs {
-                true => self.counters.received += hand_up(*of, window, cut, cx),
+                true => self.counters.received += deliver_cut(*of, window, cut, cx),
                 // Messages behind a gap can no longer be delivered.
                 false => *window = super::Window::new(own.delivered, self.settings.limits),
             }
         }
-        // What another part of a merge has is never known; any other doubt is among the survivors.
-        alike &= unknown.is_empty() || run.synchrony.is_none() || !run.parted.is_empty();
-        alike &= self.starts_at_boundaries(run.view.id);
-        let agreed = self.deliver_together(&mut run, cx) && alike;
+        // The deliveries of another subgroup are never known. Any other uncertainty is among the
+        // survivors.
+        consistent &= unknown.is_empty() || run.synchrony.is_none() || !run.parted.is_empty();
+        consistent &= self.starts_at_boundaries(run.view.id);
+        let agreed = self.deliver_survivor_cuts(&mut run, cx) && consistent;
         for m in run.apart() {
-            // It is a member again. What was decided is kept for those who ask late.
+            // The sender is a member again. Its frozen window stays for late reports.
             if let Some(frozen) = self.repair.frozen.get(m) {
                 self.senders.insert(*m, frozen.sender.clone());
             }
@@ -380,24 +397,24 @@ impl ReliableMulticast {
             cx.notify_app(AppEvent::FlushIncomplete { of: unknown });
         }
         self.repair.holds_for(run.view.id);
-        self.answer_those_who_wait(run.view.id, cx);
+        self.answer_stored_reports(run.view.id, cx);
         cx.trace(|| Trace::TailRepair { view: run.view.id, step: "repaired" });
         cx.raise(Dir::Up, FlushEvent::Repaired { view: run.view.id, agreed });
     }
 
-    /// Nobody decided in time.
-    fn go_on_alone(&mut self, cx: &mut Cx<'_>) {
+    /// Decides from the local windows alone, because no decision arrived in time.
+    fn decide_alone(&mut self, cx: &mut Cx<'_>) {
         let undecided = self.repair.frozen.iter().filter(|(_, f)| f.cut.is_none());
         let cuts = undecided.filter_map(|(m, f)| {
             let own = f.sender.window.holding(*m, None);
-            Some((*m, decision::cut(&[&own], decision::Heard::Some)?))
+            Some((*m, decision::cut(&[&own], decision::Reporters::Some)?))
         });
         let cuts: Vec<(Uuid, Cut)> = cuts.collect();
         self.settle(&cuts, cx);
     }
 
-    /// Members that a waiting view excluded are in the one that replaces it: their windows go on.
-    pub(super) fn take_back(&mut self, members: &[Uuid], cx: &mut Cx<'_>) {
+    /// Restores the windows of those `members` that a replaced pending view had excluded.
+    pub(super) fn restore_windows(&mut self, members: &[Uuid], cx: &mut Cx<'_>) {
         for m in members.iter().copied() {
             if let Some(sender) = self.repair.undo(m) {
                 self.schedule.watch(&sender.window.gaps, cx);
@@ -406,7 +423,7 @@ impl ReliableMulticast {
         }
     }
 
-    /// A view was installed. If it is not the one that waited, that one never will be.
+    /// Handles the installation of `view`, which ends the repair for that view or any older one.
     pub(super) fn repair_installed(&mut self, view: &View, cx: &mut Cx<'_>) {
         if self.repair.run.as_ref().is_some_and(|r| r.view.id.id <= view.id.id) {
             self.repair.run = None;
@@ -415,10 +432,11 @@ impl ReliableMulticast {
         self.repair.reports.retain(|m, _| view.contains(*m));
         self.repair.forget_undecided();
         self.repair.holds_for(view.id);
-        self.answer_those_who_wait(view.id, cx);
+        self.answer_stored_reports(view.id, cx);
     }
 
-    /// Everybody has installed the installed view: nobody will ask about those before it.
+    /// Drops the frozen windows after a stability. It proves that all members have installed the
+    /// current view, so none will ask about earlier members.
     pub(super) fn repair_stable(&mut self) {
         match &self.repair.run {
             Some(run) => self.repair.frozen.retain(|m, _| run.decides_on(*m)),
@@ -430,8 +448,8 @@ impl ReliableMulticast {
     }
 }
 
-/// Delivers what a decision says of the sender `of`; how many messages.
-fn hand_up(of: Uuid, window: &mut super::Window, cut: &Cut, cx: &mut Cx<'_>) -> u64 {
+/// Delivers the messages of sender `of` that `cut` contains, and returns their number.
+fn deliver_cut(of: Uuid, window: &mut super::Window, cut: &Cut, cx: &mut Cx<'_>) -> u64 {
     let mut batch = Batch::new(of, true, false);
     let mut oob = Vec::new();
     while after(cut.upto, window.delivered()) {

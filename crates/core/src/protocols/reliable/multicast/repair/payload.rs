@@ -1,6 +1,7 @@
-//! What members tell each other about the last messages of somebody who is gone. These payloads
-//! are ours and travel between tagged members only, under headers of STABLE; JGroups never sends
-//! bytes there.
+//! The wire format of tail repair.
+//!
+//! These payloads are an rgroups extension, exchanged only between members that advertise the
+//! capability. They use the STABLE header, under which JGroups never sends a byte payload.
 
 use super::ranges::{Ranges, after};
 use crate::protocols::reliable::window::MAX_AHEAD;
@@ -12,57 +13,58 @@ use crate::wire::{
 use crate::{Message, Uuid, ViewId, wire};
 use alloc::vec::Vec;
 
-/// The first byte of reports and decisions, which tells them from the others under this header.
+/// The first byte of reports and decisions, which distinguishes them from other STABLE payloads.
 const KIND: u8 = StablePayloadKind::TailRepair.to_wire();
 const BOUNDARY: u8 = StablePayloadKind::MergeBoundary.to_wire();
-/// A window without ranges and cut: identity, three numbers, two counts, a flag.
-const LEAST_WINDOW: usize = 16 + 24 + 4 + 1;
-const LEAST_CUT: usize = 16 + 8 + 2 + 1;
+/// The encoded size of a window without ranges or cut: a UUID, three sequence numbers, two counts
+/// and a flag.
+const MIN_WINDOW_LEN: usize = 16 + 24 + 4 + 1;
+const MIN_CUT_LEN: usize = 16 + 8 + 2 + 1;
 
-/// What a member holds of excluded members.
+/// A member's report on the messages it holds from excluded members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) windows: Vec<Holding>,
-    /// Before a synchronous change: of the member itself.
+    /// The reporting member's own state. Present only in a synchronous change.
     pub(super) own: Option<Own>,
 }
 
-/// What a member says of itself before a synchronous change.
+/// A member's own state in a synchronous change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Own {
-    /// The last number that it has used.
+    /// The last sequence number that the member used.
     pub(super) sent: i64,
-    /// Whom it agrees with, itself included: their places in the view that waits, counted from 0. The
-    /// decider may not know some of them, where it has skipped a view.
+    /// The survivors known to the member, including itself, as zero-based positions in the pending
+    /// view. A decider that skipped a view may not know all of them.
     pub(super) with: Ranges,
 }
 
-/// One window.
+/// A summary of one receive window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Holding {
     pub(crate) of: Uuid,
     pub(crate) low: i64,
     pub(crate) delivered: i64,
     pub(crate) received: i64,
-    /// Not here, of the numbers from `delivered` to `received`.
+    /// The missing sequence numbers between `delivered` and `received`.
     pub(crate) missing: Ranges,
-    /// Delivered out of turn, beyond `delivered`.
+    /// The sequence numbers beyond `delivered` that were delivered out of order.
     pub(crate) ahead: Ranges,
-    /// What was decided about this sender in an earlier view.
+    /// The decision on this sender from an earlier view.
     pub(crate) cut: Option<Cut>,
 }
 
-/// Which messages of an excluded member everybody delivers: those up to a number, and some
-/// out-of-band ones beyond it that somebody has delivered already.
+/// The messages of one sender that all survivors deliver: those up to `upto`, plus the later
+/// out-of-band messages that a member has already delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cut {
     pub(super) upto: i64,
     pub(super) ahead: Ranges,
-    /// Every survivor was heard, and everything that anybody held could be had.
+    /// Whether all survivors reported and all reported messages could be fetched.
     pub(super) certain: bool,
 }
 
-/// What was decided.
+/// A decision, with one cut per sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Commit {
     pub(super) cuts: Vec<(Uuid, Cut)>,
@@ -73,11 +75,11 @@ pub(super) struct Commit {
 pub(super) struct Boundary {
     /// The last sequence number that the member used before the view.
     pub(super) last: i64,
-    /// The member also asks for the receiver's boundary.
+    /// Whether the member also requests the receiver's boundary.
     pub(super) is_request: bool,
 }
 
-/// A payload that arrived.
+/// A decoded payload.
 pub(super) enum Arrived {
     Report(ViewId, Report),
     Commit(ViewId, Commit),
@@ -85,14 +87,14 @@ pub(super) enum Arrived {
 }
 
 impl Holding {
-    /// Whether the member can send number `n`.
+    /// Returns whether the member can retransmit message `n`.
     pub(super) fn holds(&self, n: i64) -> bool {
         after(n, self.low) && !after(n, self.received) && !self.missing.contains(n)
     }
 }
 
 impl Report {
-    /// The entry about `of`.
+    /// Returns the entry for sender `of`.
     pub(super) fn of(&self, of: Uuid) -> Option<&Holding> {
         self.windows.iter().find(|w| w.of == of)
     }
@@ -105,29 +107,29 @@ fn message(to: Uuid, kind: StableKind, view: ViewId, payload: &impl Encode) -> w
         .with_header(ProtId::STABLE, Header::Stable(header))
 }
 
-/// Tells `to` what is here, for the decision that view `view` waits for.
+/// Builds a report to `to` for the pending view `view`.
 pub(super) fn report(to: Uuid, view: ViewId, report: &Report) -> wire::Message {
     message(to, StableKind::Gossip, view, report)
 }
 
-/// Tells `to` what was decided.
+/// Builds a message that carries a decision to `to`.
 pub(super) fn commit(to: Uuid, view: ViewId, commit: &Commit) -> wire::Message {
     message(to, StableKind::Stability, view, commit)
 }
 
-/// Tells `to` where this member's multicasts of the merged view `view` begin.
+/// Builds a message to `to` with this member's boundary for the merged view `view`.
 pub(super) fn boundary(to: Uuid, view: ViewId, boundary: Boundary) -> wire::Message {
     let kind = if boundary.is_request { StableKind::Gossip } else { StableKind::Stability };
     message(to, kind, view, &boundary)
 }
 
-/// Whether `m` carries a payload of this module.
-pub(super) fn is_ours(m: &Message) -> bool {
+/// Returns whether `m` carries a tail repair or merge boundary payload.
+pub(super) fn is_repair_payload(m: &Message) -> bool {
     matches!(m.headers.get(ProtId::STABLE), Some(Header::Stable(_)))
         && matches!(m.body.as_bytes().and_then(|b| b.first()), Some(&(KIND | BOUNDARY)))
 }
 
-/// Reads a payload; `None` if it makes no sense.
+/// Decodes a payload. Returns `None` if it is malformed.
 pub(super) fn read(m: &Message) -> Option<Arrived> {
     let Some(Header::Stable(header)) = m.headers.get(ProtId::STABLE) else { return None };
     let view = ViewId::from_wire(header.view.as_ref()?)?;
@@ -144,7 +146,7 @@ pub(super) fn read(m: &Message) -> Option<Arrived> {
 }
 
 impl Cut {
-    /// Whether number `n` is delivered.
+    /// Returns whether the cut includes message `n`.
     pub(super) fn contains(&self, n: i64) -> bool {
         !after(n, self.upto) || self.ahead.contains(n)
     }
@@ -188,7 +190,7 @@ impl Encode for Report {
 
 impl Decode for Report {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let entries = count(r, LEAST_WINDOW)?;
+        let entries = count(r, MIN_WINDOW_LEN)?;
         let mut report = Self { windows: Vec::with_capacity(entries), own: None };
         for _ in 0..entries {
             let of = Uuid::decode(r)?;
@@ -235,7 +237,7 @@ impl Encode for Commit {
 
 impl Decode for Commit {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let n = count(r, LEAST_CUT)?;
+        let n = count(r, MIN_CUT_LEN)?;
         let mut cuts = Vec::with_capacity(n);
         for _ in 0..n {
             cuts.push((Uuid::decode(r)?, Cut::decode(r)?));
@@ -244,13 +246,14 @@ impl Decode for Commit {
     }
 }
 
-/// The number of entries of `least` bytes each that follow.
-fn count(r: &mut Reader, least: usize) -> Decoded<usize> {
+/// Reads the kind byte and the entry count, and checks that the input can hold that many entries of
+/// `min_len` bytes.
+fn count(r: &mut Reader, min_len: usize) -> Decoded<usize> {
     if r.u8("kind")? != KIND {
         return Err(r.error("kind", DecodeErrorKind::BadValue));
     }
     let n = usize::from(r.u16("entries")?);
-    match n * least <= r.remaining() {
+    match n * min_len <= r.remaining() {
         true => Ok(n),
         false => Err(r.error("entries", DecodeErrorKind::TooLong(n as u64))),
     }

@@ -3,15 +3,15 @@
 use crate::wire::{DecodeErrorKind, Decoded, Reader, Writer};
 use alloc::vec::Vec;
 
-/// A set of numbers. The ranges neither touch nor overlap.
+/// A set of sequence numbers. Its ranges neither touch nor overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ranges(Vec<(i64, i64)>);
 
 impl Ranges {
-    /// Most ranges of one set that travel; what does not fit is told in the next report.
-    pub(crate) const MOST: usize = 1000;
+    /// Maximum number of ranges per set on the wire. The rest follow in the next report.
+    pub(crate) const MAX_RANGES: usize = 1000;
 
-    /// Adds a number above all that are in the set.
+    /// Adds `n`, which must be above all numbers in the set.
     pub(crate) fn push(&mut self, n: i64) {
         match self.0.last_mut() {
             Some((_, last)) if *last == n.wrapping_sub(1) => *last = n,
@@ -19,13 +19,13 @@ impl Ranges {
         }
     }
 
-    /// Whether `n` is in the set.
+    /// Returns whether `n` is in the set.
     pub(super) fn contains(&self, n: i64) -> bool {
         let at = self.0.partition_point(|(_, last)| after(n, *last));
         self.0.get(at).is_some_and(|(first, _)| !after(*first, n))
     }
 
-    /// The numbers, ascending.
+    /// Iterates over the numbers in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = i64> + '_ {
         self.0.iter().flat_map(|(first, last)| {
             let count = last.wrapping_sub(*first).wrapping_add(1);
@@ -33,7 +33,7 @@ impl Ranges {
         })
     }
 
-    /// How many ranges there are.
+    /// Returns the number of ranges.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -46,10 +46,10 @@ impl Ranges {
         }
     }
 
-    /// Reads a set within `low < n <= high`.
+    /// Decodes a set whose numbers must satisfy `low < n <= high`.
     pub(super) fn decode(r: &mut Reader, low: i64, high: i64) -> Decoded<Self> {
         let count = usize::from(r.u16("ranges")?);
-        if count > Self::MOST || count * 16 > r.remaining() {
+        if count > Self::MAX_RANGES || count * 16 > r.remaining() {
             return Err(r.error("ranges", DecodeErrorKind::TooLong(count as u64)));
         }
         let mut ranges = Vec::with_capacity(count);
@@ -67,7 +67,7 @@ impl Ranges {
 }
 
 impl FromIterator<i64> for Ranges {
-    /// From ascending numbers.
+    /// Collects numbers, which must be ascending.
     fn from_iter<T: IntoIterator<Item = i64>>(numbers: T) -> Self {
         let mut set = Self::default();
         numbers.into_iter().for_each(|n| set.push(n));
@@ -75,7 +75,7 @@ impl FromIterator<i64> for Ranges {
     }
 }
 
-/// Whether `a` comes after `b`. Numbers are compared by difference, as in the windows.
+/// Returns whether `a` comes after `b`, comparing by wrapping difference as windows do.
 pub(super) fn after(a: i64, b: i64) -> bool {
     a.wrapping_sub(b) > 0
 }

@@ -1,11 +1,11 @@
-//! The part of every survivor: it reports to the decider until it hears the decision, gives what it
-//! is asked for, and tells those who come late.
+//! The role of every survivor: reports to the decider until the decision arrives, retransmits
+//! requested messages, and answers late reports.
 
 use super::super::super::payload_arena::PayloadArena;
-use super::super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
-use super::super::super::window::Taken;
-use super::super::{ReliableMulticast, receive, serve};
-use super::decision::Heard;
+use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
+use super::super::super::window::Acceptance;
+use super::super::{ReliableMulticast, receive, responder};
+use super::decision::Reporters;
 use super::payload::{Arrived, Commit, Cut, Holding, Report};
 use super::{REPEAT, Step, decision, payload};
 use crate::types::capabilities;
@@ -23,11 +23,11 @@ impl ReliableMulticast {
         cx.send_down(payload::report(to, run.view.id, &report));
     }
 
-    /// The messages of this protocol in a batch of unicasts.
+    /// Handles and removes the tail repair messages in a batch of unicasts.
     pub(in super::super) fn receive_repair(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         batch.retain(|m| {
-            if !payload::is_ours(m) {
+            if !payload::is_repair_payload(m) {
                 return true;
             }
             let is_party =
@@ -43,10 +43,11 @@ impl ReliableMulticast {
         });
     }
 
-    /// A report about the view that waits here counts when this member decides; one about a view
-    /// that is installed here is answered; one about a view that is not known here yet waits. That
-    /// somebody has been silent for too long is for the timer to say: after a freeze, what is still to
-    /// be read may be what was waited for.
+    /// Handles a report. A report for the pending view counts if this member is the decider. A
+    /// report for an installed view is answered, and one for an unknown view is stored.
+    ///
+    /// Only the timer declares a member unresponsive: after this process was paused, the awaited
+    /// report may still be in the input queue.
     fn receive_report(&mut self, src: Uuid, view: ViewId, report: Report, cx: &mut Cx<'_>) {
         self.repair.reports.insert(src, (view, report));
         let local = cx.local();
@@ -62,32 +63,34 @@ impl ReliableMulticast {
         }
     }
 
-    /// Answers all reports about a view.
-    pub(super) fn answer_those_who_wait(&mut self, view: ViewId, cx: &mut Cx<'_>) {
-        let about_it = self.repair.reports.iter().filter(|(_, (id, _))| *id == view);
-        let waiting: Vec<Uuid> = about_it.map(|(m, _)| *m).collect();
+    /// Answers all stored reports for `view`.
+    pub(super) fn answer_stored_reports(&mut self, view: ViewId, cx: &mut Cx<'_>) {
+        let for_view = self.repair.reports.iter().filter(|(_, (id, _))| *id == view);
+        let waiting: Vec<Uuid> = for_view.map(|(m, _)| *m).collect();
         for m in waiting {
             self.answer_report(m, cx);
         }
     }
 
-    /// Sends a member that reported what it lacks of the decided senders, and the decisions; nothing
-    /// if something it asks about is not decided here.
+    /// Answers the report of `to` with the messages it lacks and the decisions. Sends no decision
+    /// if any of the reported tails is undecided here.
     fn answer_report(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Some((view, report)) = self.repair.reports.remove(&to) else { return };
         let mut commit = Commit::default();
         let (mut messages, mut bytes) = (0, 0);
         if report.own.is_some() {
-            // It waits for a synchronous change of the view.
+            // The member is waiting for a synchronous view change.
             let decided = self.repair.together.as_ref().filter(|(id, _)| *id == view);
             let Some((_, cuts)) = decided else { return };
             commit.cuts.extend_from_slice(cuts);
         }
         for theirs in report.windows.iter().filter(|w| w.cut.is_none()) {
             let Some(frozen) = self.repair.frozen.get(&theirs.of) else {
-                // It came and went with a view that was skipped here. Another survivor will decide,
-                // but not in a synchronous change: there each keeps what it has, and says so.
-                let alone = report.own.as_ref().and_then(|_| decision::cut(&[theirs], Heard::Some));
+                // The sender joined and left in views that this member skipped. Normally another
+                // survivor decides. In a synchronous change none does, so each member keeps the
+                // messages it has and the cut is marked uncertain.
+                let alone =
+                    report.own.as_ref().and_then(|_| decision::cut(&[theirs], Reporters::Some));
                 let Some(cut) = alone else { return };
                 commit.cuts.push((theirs.of, cut));
                 continue;
@@ -95,13 +98,13 @@ impl ReliableMulticast {
             let Some(cut) = &frozen.cut else { return };
             for n in theirs.lacking(cut) {
                 let Some(kept) = frozen.sender.window.get(n) else { continue };
-                let enough = messages >= MOST_RESENT || bytes >= MOST_RESENT_BYTES;
-                if enough || !self.served.admits(kept.length(), cx.now) {
+                let enough = messages >= MAX_RESENT || bytes >= MAX_RESENT_BYTES;
+                if enough || !self.budget.admits(kept.length(), cx.now) {
                     break;
                 }
                 messages += 1;
                 bytes += kept.length();
-                cx.send_down(serve::answer(kept, theirs.of, n, to, self.settings.id));
+                cx.send_down(responder::xmit_response(kept, theirs.of, n, to, self.settings.id));
             }
             commit.cuts.push((theirs.of, cut.clone()));
         }
@@ -116,12 +119,13 @@ impl ReliableMulticast {
         let Some(run) = waits.filter(|_| src != cx.local()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        // The others were asked for messages only.
+        // The other survivors were asked only for messages, not for the decision.
         if run.stuck > 0 && run.decider(cx.local(), cx.now) != Some(src) {
             return;
         }
         let together = run.synchrony.is_some();
-        // The rest comes as the answer to the next report: at once, if this one brought something.
+        // Any remaining messages come in response to the next report, which is sent immediately if
+        // this response made progress.
         let early = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
         let lacked = run.lacked;
         let own = self.repair.own_report();
@@ -139,7 +143,7 @@ impl ReliableMulticast {
         let complete = lacks.is_none();
         self.ask_others_if_stuck(src, lacks, cx);
         if together {
-            self.hear_decision(commit, cx);
+            self.handle_decision(commit, cx);
         } else if complete {
             return self.settle(&commit.cuts, cx);
         }
@@ -148,8 +152,9 @@ impl ReliableMulticast {
         }
     }
 
-    /// If again the decider has not given what is missing first, it may not have that, for it joined or was
-    /// merged later. Then the other survivors are asked too, each for as long as that brings something.
+    /// Also reports to another survivor if the decider has repeatedly not supplied the first
+    /// missing message. The decider may lack it because it joined or merged later. Each survivor is
+    /// asked for as long as that makes progress.
     fn ask_others_if_stuck(&mut self, decider: Uuid, lacks: Option<(Uuid, i64)>, cx: &mut Cx<'_>) {
         let Some(run) = self.repair.run.as_mut().filter(|_| lacks.is_some()) else { return };
         run.stuck += usize::from(core::mem::replace(&mut run.lacked, lacks) == lacks);
@@ -162,11 +167,11 @@ impl ReliableMulticast {
         }
     }
 
-    /// A message of an excluded member that a survivor sent again.
+    /// Receives messages of an excluded member that a survivor has retransmitted.
     pub(in super::super) fn receive_frozen(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let (now, id) = (cx.now, self.settings.id);
-        let parking: &mut PayloadArena = &mut self.parking;
+        let arena: &mut PayloadArena = &mut self.arena;
         let Some(frozen) = self.repair.frozen.get_mut(&src).filter(|f| f.cut.is_none()) else {
             return;
         };
@@ -175,7 +180,7 @@ impl ReliableMulticast {
         batch.retain(|m| {
             if let Some(NakAckHeader::Msg(n)) = receive::header(m, id) {
                 let n = *n;
-                fetched += u64::from(window.hold_arrival(n, m, now, parking) == Taken::Held);
+                fetched += u64::from(window.hold_arrival(n, m, now, arena) == Acceptance::Held);
             }
             false
         });

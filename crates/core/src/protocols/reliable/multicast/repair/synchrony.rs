@@ -1,80 +1,86 @@
-//! View synchrony: where every member of a view wants it, those that come into it from the same view
-//! have delivered the same before they install it, of every sender, also of those that stay.
+//! View synchrony: members that enter a view from the same previous view deliver the same messages
+//! before they install it.
 //!
-//! The run is that of tail repair, with three differences. From the moment at which a member accepts
-//! the view it numbers no multicasts of its own and delivers none of the others: both wait behind a
-//! [`Gate`]. Its report names the last number that it has used, and the first survivor decides only
-//! when all have reported; nobody is decided without, and nobody else decides. Each report also says
-//! whom its member agrees with, so that a decider that has skipped a view learns who came with it. And the decision says
-//! of each survivor how far it is delivered, which is all it had sent: what a member lacks of that it
-//! asks the sender for, as always. With the installation the gate opens.
+//! This covers all senders, including the survivors, and applies if every member of the view
+//! enables it. The protocol is tail repair with three differences:
 //!
-//! Whoever is silent for too long is held against GMS as a suspect, so that a view without it takes
-//! the place of the one that waits. Should that lead nowhere, a member goes on alone in the end and
-//! says so. Nothing takes the place of a merged view: there those who have reported agree among
-//! themselves, and say that it was not all.
+//! - Once a member accepts the view, it neither numbers its own multicasts nor delivers those of
+//!   others. Both wait behind a [`Gate`], which opens when the view is installed.
+//! - A report contains the last sequence number that the member used. Only the first survivor
+//!   decides, and only when all have reported. A report also lists the member's fellow survivors,
+//!   so that a decider that skipped a view learns of the members that joined with it.
+//! - The decision contains a cut for each survivor, covering all messages that it sent. Members
+//!   request the missing ones from their senders as usual.
+//!
+//! A member that is unresponsive for too long is reported to GMS as a suspect, so that a view
+//! without it replaces the pending one. If that fails, a member eventually proceeds alone and
+//! reports that there was no agreement. A merged view is never replaced. There, the members that
+//! have reported agree among themselves and report that the agreement is incomplete.
 
 use super::super::ReliableMulticast;
 use super::payload::{Commit, Cut, Own, Report};
 use super::ranges::{Ranges, after};
-use super::{PATIENCE, Run, Step, decision, hand_up};
+use super::{PEER_TIMEOUT, Run, Step, decision, deliver_cut};
 use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::{Flags, ProtId};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
-/// What the survivors of a synchronous change have to agree on.
+/// The state of a synchronous view change.
 #[derive(Debug)]
 pub(super) struct Synchrony {
-    /// How long a silent member is waited for.
-    pub(super) patience: Duration,
-    /// When this member goes on alone.
+    /// How long to wait for an unresponsive member.
+    pub(super) timeout: Duration,
+    /// When this member proceeds alone.
     until: Time,
-    /// When the decider does without those who are silent: only for a view that nothing replaces.
+    /// When the decider proceeds without the unresponsive members. Set only for a view that cannot
+    /// be replaced.
     pub(super) collects_until: Option<Time>,
-    /// The places of the survivors in the view.
+    /// The positions of the survivors in the view.
     with: Ranges,
-    /// What was decided, of survivors and of those who are gone; nothing yet.
+    /// The decided cuts of survivors and excluded members, or `None` before the decision.
     decided: Option<Vec<(Uuid, Cut)>>,
 }
 
 impl Synchrony {
-    pub(super) fn new(patience: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
-        let places = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
-        let with = places.map(|(i, _)| i as i64).collect();
-        Self { patience, until: now + patience * 3, collects_until: None, with, decided: None }
+    pub(super) fn new(timeout: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
+        let positions = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
+        let with = positions.map(|(i, _)| i as i64).collect();
+        Self { timeout, until: now + timeout * 3, collects_until: None, with, decided: None }
     }
 }
 
-/// Whether multicasts pass.
+/// Holds back multicasts during a synchronous view change.
 #[derive(Debug, Default)]
 pub(super) enum Gate {
-    /// They do.
+    /// Multicasts pass.
     #[default]
     Open,
-    /// A view is to be installed first. Those of others wait in their windows, our own here: flow
-    /// control above bounds them.
-    Shut(Vec<Message>),
+    /// Multicasts wait for the view. Received ones wait in their windows. Outgoing ones wait here,
+    /// bounded by the flow control layer above.
+    Closed(Vec<Message>),
 }
 
 impl Gate {
-    pub(super) fn shut(&mut self) {
+    pub(super) fn close(&mut self) {
         if matches!(self, Gate::Open) {
-            *self = Gate::Shut(Vec::new());
+            *self = Gate::Closed(Vec::new());
         }
     }
 }
 
 impl super::Repair {
-    /// Whether multicasts wait for a view.
-    pub(in super::super) fn is_shut(&self) -> bool {
-        matches!(self.gate, Gate::Shut(_))
+    /// Returns whether multicasts are held back for a view.
+    pub(in super::super) fn is_gate_closed(&self) -> bool {
+        matches!(self.gate, Gate::Closed(_))
     }
 
-    /// Takes a multicast of our own that must wait; flow control has admitted it, and that is what its
-    /// caller hears. Those of GMS make the view and do not wait.
-    pub(in super::super) fn keeps_back(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
-        let Gate::Shut(waiting) = &mut self.gate else { return false };
+    /// Takes an outgoing multicast if the gate is closed, and returns whether it did.
+    ///
+    /// The send completes successfully, because flow control has admitted it. GMS messages always
+    /// pass, because the view change depends on them.
+    pub(in super::super) fn holds_back(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
+        let Gate::Closed(waiting) = &mut self.gate else { return false };
         let passes = msg.headers.get(ProtId::GMS).is_some();
         if !passes {
             if let Some(token) = msg.token.take() {
@@ -85,39 +91,40 @@ impl super::Repair {
         !passes
     }
 
-    /// The next view waits behind this one: whoever is there to agree has little more time.
-    pub(in super::super) fn hurry(&mut self, now: Time) {
+    /// Shortens the deadlines of the agreement, because the next view is waiting behind this one.
+    pub(in super::super) fn expedite(&mut self, now: Time) {
         if let Some(synchrony) = self.run.as_mut().and_then(|r| r.synchrony.as_mut()) {
-            synchrony.collects_until.get_or_insert(now + PATIENCE);
-            synchrony.until = synchrony.until.min(now + PATIENCE * 3);
+            synchrony.collects_until.get_or_insert(now + PEER_TIMEOUT);
+            synchrony.until = synchrony.until.min(now + PEER_TIMEOUT * 3);
         }
     }
 
     /// Voids the waiting multicasts that were ordered for the view that has just ended. This cannot
     /// wait for the thaw: by then SEQUENCER has added messages of the new view.
-    pub(in super::super) fn void_kept_back(&mut self, cx: &Cx<'_>) {
-        if let Gate::Shut(waiting) = &mut self.gate {
+    pub(in super::super) fn void_held_back(&mut self, cx: &Cx<'_>) {
+        if let Gate::Closed(waiting) = &mut self.gate {
             waiting.iter_mut().for_each(|msg| void_if_relieved(msg, cx));
         }
     }
 
-    /// Our own multicasts that wait for the view.
-    pub(in super::super) fn kept_back(&self) -> &[Message] {
+    /// Returns the outgoing multicasts that wait for the view.
+    pub(in super::super) fn held_back(&self) -> &[Message] {
         match &self.gate {
             Gate::Open => &[],
-            Gate::Shut(waiting) => waiting,
+            Gate::Closed(waiting) => waiting,
         }
     }
 
-    /// Whether `m` may take part: a member, or before a synchronous change one of the view that
-    /// waits, which may have come with a view that this member has skipped.
+    /// Returns whether `m` may participate. Current members may. In a synchronous change so may any
+    /// member of the pending view, which may have joined with a view that this member skipped.
     pub(super) fn is_party(&self, m: Uuid, cx: &Cx<'_>) -> bool {
         let together = self.run.as_ref().filter(|r| r.synchrony.is_some());
         cx.is_member(m) || together.is_some_and(|r| r.view.contains(m))
     }
 
-    /// Who has to report: the survivors, and before a synchronous change also those that others
-    /// agree with and this member does not know, because it has skipped the view in which they came.
+    /// Returns the members that must report: the survivors and, in a synchronous change, the
+    /// members that joined with a view that this member skipped. Those are known from their
+    /// multicasts or from the reports of others.
     pub(super) fn awaited(&self) -> Vec<Uuid> {
         let Some(run) = &self.run else { return Vec::new() };
         let mut all = run.survivors.clone();
@@ -126,8 +133,8 @@ impl super::Repair {
         for (view, report) in self.reports.values() {
             let own = report.own.as_ref().filter(|own| own.with != synchrony.with);
             let Some(own) = own.filter(|_| *view == run.view.id) else { continue };
-            for (place, m) in run.view.members.iter().enumerate() {
-                if own.with.contains(place as i64) && !all.contains(m) {
+            for (position, m) in run.view.members.iter().enumerate() {
+                if own.with.contains(position as i64) && !all.contains(m) {
                     all.push(*m);
                 }
             }
@@ -135,7 +142,7 @@ impl super::Repair {
         all
     }
 
-    /// Whether it is known here what `view` waited for.
+    /// Returns whether this member has the decision for `view`.
     pub(super) fn has_decided(&self, view: ViewId) -> bool {
         self.installed.contains(&view) || self.together.as_ref().is_some_and(|(id, _)| *id == view)
     }
@@ -146,7 +153,8 @@ impl super::Repair {
 }
 
 impl ReliableMulticast {
-    /// Adds to a report what the survivors are to deliver of this member, if they are to agree on it.
+    /// Adds this member's last sequence number and survivor set to `report` if the change is
+    /// synchronous.
     pub(super) fn with_own(&self, mut report: Report) -> Report {
         let synchrony = self.repair.run.as_ref().and_then(|r| r.synchrony.as_ref());
         let sent = self.own.window.received();
@@ -154,7 +162,8 @@ impl ReliableMulticast {
         report
     }
 
-    /// As the decider, when all have reported: each is delivered up to the last number that it used.
+    /// Sets each survivor's cut to the last sequence number that it used. Called by the decider
+    /// after it has collected the reports.
     pub(super) fn cut_survivors(&mut self, cx: &mut Cx<'_>) {
         let (local, own) = (cx.local(), self.own.window.received());
         let awaited = self.repair.awaited();
@@ -179,8 +188,8 @@ impl ReliableMulticast {
         self.ask_survivors(cx);
     }
 
-    /// The decision arrived.
-    pub(super) fn hear_decision(&mut self, commit: &Commit, cx: &mut Cx<'_>) {
+    /// Handles the decision for a synchronous change.
+    pub(super) fn handle_decision(&mut self, commit: &Commit, cx: &mut Cx<'_>) {
         let run = self.repair.run.as_mut();
         let Some(synchrony) = run.and_then(|r| r.synchrony.as_mut()) else { return };
         synchrony.decided = Some(commit.cuts.clone());
@@ -188,7 +197,8 @@ impl ReliableMulticast {
         self.complete(cx);
     }
 
-    /// What is missing of the survivors is asked for as always.
+    /// Marks the survivors' undelivered messages as missing, so that normal retransmission recovers
+    /// them.
     fn ask_survivors(&mut self, cx: &mut Cx<'_>) {
         let cuts = self.repair.decided().cloned().unwrap_or_default();
         for (m, cut) in cuts {
@@ -199,15 +209,15 @@ impl ReliableMulticast {
         }
     }
 
-    /// Whether everything of the survivors is here that is to be delivered before the view. Always so
-    /// where they do not agree on it.
+    /// Returns whether all messages of survivors that must be delivered before the view have
+    /// arrived. Always true if the change is not synchronous.
     pub(super) fn has_all_of_survivors(&self) -> bool {
         let together = self.repair.run.as_ref().is_some_and(|r| r.synchrony.is_some());
         let decided = self.repair.decided().is_some() && !self.repair.awaits_boundaries();
         !together || decided && self.incomplete().is_empty()
     }
 
-    /// The survivors of which something is missing.
+    /// Returns the survivors from which a message is missing.
     fn incomplete(&self) -> Vec<Uuid> {
         let lacks = |(m, cut): &&(Uuid, Cut)| {
             let window = self.senders.get(m).map(|s| &s.window);
@@ -216,7 +226,7 @@ impl ReliableMulticast {
         self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
     }
 
-    /// Something came that may have been the last to wait for.
+    /// Completes the synchronous change if no more messages or boundaries are awaited.
     pub(in super::super) fn complete(&mut self, cx: &mut Cx<'_>) {
         if self.repair.decided().is_none() || !self.has_all_of_survivors() {
             return;
@@ -238,31 +248,31 @@ impl ReliableMulticast {
         }
     }
 
-    /// Does what is due in a synchronous change.
-    pub(super) fn proceed_together(&mut self, cx: &mut Cx<'_>) {
+    /// Advances a synchronous change and handles its timeouts.
+    pub(super) fn proceed_synchronous(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let timed_out = self.repair.run.as_ref().is_some_and(|run| {
             run.synchrony.as_ref().is_some_and(|s| {
-                cx.now >= run.since + s.patience || s.collects_until.is_some_and(|at| cx.now >= at)
+                cx.now >= run.since + s.timeout || s.collects_until.is_some_and(|at| cx.now >= at)
             })
         });
         self.request_boundaries(timed_out, cx);
         let Some(run) = &self.repair.run else { return };
         let Some(synchrony) = &run.synchrony else { return };
-        let (patience, waited) = (synchrony.patience, cx.now.since(run.since));
+        let (timeout, waited) = (synchrony.timeout, cx.now.since(run.since));
         if cx.now >= synchrony.until {
-            return self.go_on_alone(cx);
+            return self.decide_alone(cx);
         }
-        // The decider names who is silent first, and makes the view that replaces this one.
+        // The decider reports unresponsive members first, because it creates the replacement view.
         let decides = run.rank(local) == 0;
-        if waited >= if decides { patience } else { patience * 2 } {
+        if waited >= if decides { timeout } else { timeout * 2 } {
             let decider = run.survivors.first().copied();
             let silent = match &synchrony.decided {
                 Some(_) => self.incomplete(),
                 None if decides => self.repair.silent(local),
                 None => decider.into_iter().collect(),
             };
-            cx.raise(Dir::Up, FlushEvent::HoldsUpView(silent));
+            cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(silent));
         }
         match run.step {
             Step::Reporting if decides => self.collect(cx),
@@ -271,35 +281,37 @@ impl ReliableMulticast {
         }
     }
 
-    /// The decision is complete, or nobody waits for it any longer: delivers what it says of the
-    /// survivors, of this member too. Whether it says so of all.
-    pub(super) fn deliver_together(&mut self, run: &mut Run, cx: &mut Cx<'_>) -> bool {
+    /// Delivers the decided messages of all survivors, including this member, once the decision is
+    /// complete or has timed out. Returns whether the agreement covers all survivors.
+    pub(super) fn deliver_survivor_cuts(&mut self, run: &mut Run, cx: &mut Cx<'_>) -> bool {
         let Some(synchrony) = &mut run.synchrony else { return true };
         let mut agreed = synchrony.decided.is_some();
         let cuts = synchrony.decided.take().unwrap_or_default();
         for (m, cut) in &cuts {
             let Some(sender) = self.senders.get_mut(m) else { continue };
-            self.counters.received += hand_up(*m, &mut sender.window, cut, cx);
+            self.counters.received += deliver_cut(*m, &mut sender.window, cut, cx);
             agreed &= sender.window.delivered() == cut.upto;
         }
-        self.deliver_lost_copies(cx);
-        // Who is not named itself is with nobody else: the others with whom it was would miss it.
+        self.deliver_lost_loopback(cx);
+        // This member needs no cut of its own. If it has none, it has no fellow survivors, because
+        // they would have waited for it.
         let local = cx.local();
         let all = run.survivors.iter().all(|m| *m == local || cuts.iter().any(|(of, _)| of == m));
         // A member that joined with a skipped view has multicast in it. The others deliver those
         // messages before this view, which is not possible here.
         let skipped_messages =
             cuts.iter().any(|(m, cut)| run.view.contains(*m) && !cx.is_member(*m) && cut.upto != 0);
-        let of_those_who_stay = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));
+        let of_survivors = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));
         if agreed {
-            self.repair.together = Some((run.view.id, of_those_who_stay.collect()));
+            self.repair.together = Some((run.view.id, of_survivors.collect()));
         }
         agreed && all && !skipped_messages
     }
 
-    /// A view was installed: what waited goes on, that of the others and our own.
+    /// Opens the gate after a view is installed: delivers the held multicasts of others and sends
+    /// this member's own.
     pub(in super::super) fn thaw(&mut self, cx: &mut Cx<'_>) {
-        let Gate::Shut(waiting) = core::mem::take(&mut self.repair.gate) else { return };
+        let Gate::Closed(waiting) = core::mem::take(&mut self.repair.gate) else { return };
         for (m, sender) in &mut self.senders {
             let (mut batch, mut early) = (Batch::new(*m, true, false), Batch::new(*m, true, true));
             let window = &mut sender.window;
@@ -307,7 +319,7 @@ impl ReliableMulticast {
                 let to = if msg.has(Flags::OOB) { &mut early } else { &mut batch };
                 to.push(msg.into());
             }
-            // Out of band is not delayed by what is missing before it.
+            // Gaps do not delay out-of-band messages.
             let mut n = window.delivered();
             while after(window.received(), n) {
                 n = n.wrapping_add(1);

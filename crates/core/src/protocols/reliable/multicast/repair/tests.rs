@@ -1,4 +1,4 @@
-//! What travels, what hostile bytes do, and who is told what.
+//! Tests of the tail repair wire format, malformed input, and the distribution of decisions.
 
 use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Own, Report};
 use super::ranges::Ranges;
@@ -25,11 +25,11 @@ fn report() -> Report {
 }
 
 #[test]
-fn both_payloads_travel_whole() {
+fn report_and_commit_round_trip() {
     let view = ViewId { id: 4, creator: Uuid::new(1, 1) };
     let to = Uuid::new(5, 5);
     let m = payload::report(to, view, &report()).into();
-    assert!(payload::is_ours(&m));
+    assert!(payload::is_repair_payload(&m));
     assert!(matches!(payload::read(&m), Some(Arrived::Report(v, r)) if v == view && r == report()));
     let cut = Cut { upto: 9, ahead: Ranges::default(), certain: false };
     let commit = Commit { cuts: [(Uuid::new(1, 2), cut)].into() };
@@ -38,7 +38,7 @@ fn both_payloads_travel_whole() {
 }
 
 #[test]
-fn what_a_member_says_of_itself_travels_with_the_report() {
+fn report_with_own_state_round_trips() {
     let own = Own { sent: 7, with: [0, 1, 3].into_iter().collect() };
     let whole = Report { own: Some(own), ..report() };
     let bytes = whole.to_bytes();
@@ -49,7 +49,7 @@ fn what_a_member_says_of_itself_travels_with_the_report() {
 }
 
 #[test]
-fn a_payload_that_is_cut_short_is_refused() {
+fn truncated_report_is_rejected() {
     let bytes = report().to_bytes();
     for n in 0..bytes.len() {
         assert!(Report::from_bytes(bytes.slice(..n)).is_err(), "{n} bytes");
@@ -57,7 +57,7 @@ fn a_payload_that_is_cut_short_is_refused() {
 }
 
 #[test]
-fn numbers_that_no_window_can_have_are_refused() {
+fn invalid_window_marks_are_rejected() {
     for (low, delivered, received) in [(5, 4, 9), (1, 9, 8), (1, 2, i64::MAX)] {
         let window = Holding { low, delivered, received, ..report().windows[0].clone() };
         let bytes = Report { windows: [window].into(), own: None }.to_bytes();
@@ -66,17 +66,17 @@ fn numbers_that_no_window_can_have_are_refused() {
 }
 
 #[test]
-fn a_report_of_stability_in_the_way_of_jgroups_is_none_of_ours() {
+fn jgroups_stable_report_is_not_a_repair_payload() {
     let mut m = Message::from(payload::report(
         Uuid::new(5, 5),
         ViewId { id: 4, creator: Uuid::new(1, 1) },
         &report(),
     ));
     m.body = Body::Empty;
-    assert!(!payload::is_ours(&m));
+    assert!(!payload::is_repair_payload(&m));
 }
 
-/// A member that takes part, by number.
+/// Returns the UUID of member `n`, which supports tail repair.
 fn survivor(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::TAIL_REPAIR)
 }
@@ -86,7 +86,7 @@ fn view(n: u64, creator: u64, members: &[u64]) -> Arc<View> {
     Arc::new(View::new(n, survivor(creator), members))
 }
 
-/// Member 2 in a view of 1, 2, 3 and 9, of which 9 has sent one message that arrived.
+/// Returns member 2 of the view {1, 2, 3, 9}, after it has received one message from member 9.
 fn member_two() -> Solo {
     let layers: [Box<dyn Protocol>; 2] = [
         Box::new(ReliableMulticast::new(Nakack2Config::default())),
@@ -106,8 +106,8 @@ fn from(s: &mut Solo, n: u64, mut m: crate::wire::Message) {
     s.arrive(n, m);
 }
 
-/// 3 asks about the end of 9, of which it has nothing.
-fn asks(s: &mut Solo, about: &View) {
+/// Delivers a report from member 3 that it has no messages of member 9.
+fn report_empty_tail(s: &mut Solo, about: &View) {
     let (missing, ahead) = (Ranges::default(), Ranges::default());
     let nothing =
         Holding { of: survivor(9), low: 0, delivered: 0, received: 0, missing, ahead, cut: None };
@@ -116,61 +116,74 @@ fn asks(s: &mut Solo, about: &View) {
 }
 
 fn decisions(s: &mut Solo) -> Vec<Commit> {
-    let ours = s.sent().into_iter().map(Message::from).filter(payload::is_ours);
-    ours.filter_map(|m| match payload::read(&m) {
-        Some(Arrived::Commit(_, c)) => Some(c),
-        Some(Arrived::Report(..) | Arrived::Boundary(..)) | None => None,
-    })
-    .collect()
+    let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
+    repairs
+        .filter_map(|m| match payload::read(&m) {
+            Some(Arrived::Commit(_, c)) => Some(c),
+            Some(Arrived::Report(..) | Arrived::Boundary(..)) | None => None,
+        })
+        .collect()
 }
 
 #[test]
-fn a_decision_is_told_to_those_who_wait_for_the_same_view() {
+fn decision_is_sent_for_the_same_view() {
     let mut s = member_two();
-    let ours = view(2, 2, &[2, 3]);
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&ours), synchronous: None }));
-    asks(&mut s, &ours);
+    let pending = view(2, 2, &[2, 3]);
+    s.event_down(Event::Flush(FlushEvent::Freeze {
+        view: Arc::clone(&pending),
+        synchronous: None,
+    }));
+    report_empty_tail(&mut s, &pending);
     assert_eq!(decisions(&mut s).len(), 1);
 }
 
 #[test]
-fn a_decision_is_not_told_to_those_who_wait_for_the_view_of_another_part_of_the_group() {
+fn decision_is_not_sent_for_a_view_of_another_partition() {
     let mut s = member_two();
-    let ours = view(2, 2, &[2, 3]);
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&ours), synchronous: None }));
-    s.run(PATIENCE);
-    s.install(ours);
-    asks(&mut s, &view(2, 1, &[1, 2, 3]));
+    let pending = view(2, 2, &[2, 3]);
+    s.event_down(Event::Flush(FlushEvent::Freeze {
+        view: Arc::clone(&pending),
+        synchronous: None,
+    }));
+    s.run(PEER_TIMEOUT);
+    s.install(pending);
+    report_empty_tail(&mut s, &view(2, 1, &[1, 2, 3]));
     assert_eq!(decisions(&mut s), []);
 }
 
 #[test]
-fn who_waits_for_a_view_that_is_not_known_here_yet_is_told_when_it_is_installed() {
+fn report_for_an_unknown_view_is_answered_on_install() {
     let mut s = member_two();
     let (first, second) = (view(2, 2, &[2, 3]), view(3, 2, &[2, 3, 4]));
     s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&first), synchronous: None }));
-    s.run(PATIENCE);
+    s.run(PEER_TIMEOUT);
     s.install(first);
-    asks(&mut s, &second);
+    report_empty_tail(&mut s, &second);
     assert_eq!(decisions(&mut s), []);
     s.install(second);
     assert_eq!(decisions(&mut s).len(), 1);
 }
 
 #[test]
-fn a_decision_without_a_survivor_says_so_to_all_who_act_on_it() {
+fn decision_without_a_survivor_is_sent_as_uncertain() {
     let mut s = member_two();
-    let ours = view(2, 2, &[2, 3]);
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&ours), synchronous: None }));
-    s.run(PATIENCE);
-    s.install(Arc::clone(&ours));
-    asks(&mut s, &ours);
-    let told = decisions(&mut s);
-    assert!(told.len() == 1 && told[0].cuts.iter().all(|(_, cut)| !cut.certain), "{told:?}");
+    let pending = view(2, 2, &[2, 3]);
+    s.event_down(Event::Flush(FlushEvent::Freeze {
+        view: Arc::clone(&pending),
+        synchronous: None,
+    }));
+    s.run(PEER_TIMEOUT);
+    s.install(Arc::clone(&pending));
+    report_empty_tail(&mut s, &pending);
+    let commits = decisions(&mut s);
+    assert!(
+        commits.len() == 1 && commits[0].cuts.iter().all(|(_, cut)| !cut.certain),
+        "{commits:?}"
+    );
 }
 
 #[test]
-fn a_member_that_the_replacing_view_brings_back_goes_on_where_it_was() {
+fn replacement_view_restores_a_frozen_window() {
     let mut s = member_two();
     s.event_down(Event::Flush(FlushEvent::Freeze {
         view: view(2, 1, &[1, 2, 3]),
@@ -178,22 +191,22 @@ fn a_member_that_the_replacing_view_brings_back_goes_on_where_it_was() {
     }));
     s.install(view(3, 1, &[1, 2, 3, 9]));
     let digest = s.ask(|reply| Query::DigestOf(survivor(9), reply));
-    let Some(d) = digest else { panic!("the layer answers") };
+    let Some(d) = digest else { panic!("no reply to the digest query") };
     assert_eq!(d.iter().map(|(_, p)| p.delivered).collect::<Vec<_>>(), [1]);
 }
 
 #[test]
-fn who_is_left_alone_by_the_replacing_view_asks_nobody_about_the_tail_later() {
+fn sole_survivor_forgets_undecided_tails() {
     let mut s = member_two();
     s.event_down(Event::Flush(FlushEvent::Freeze { view: view(2, 2, &[2, 3]), synchronous: None }));
     s.install(view(3, 2, &[2]));
     s.install(view(4, 2, &[2, 4, 5]));
-    // 4 coordinates the next view, and decides; it never knew 9.
+    // Member 4 coordinates the next view and decides. It never knew member 9.
     let next = view(5, 4, &[4, 2]);
     s.sent();
     s.event_down(Event::Flush(FlushEvent::Freeze { view: next, synchronous: None }));
-    let ours = s.sent().into_iter().map(Message::from).filter(payload::is_ours);
-    let reports = ours.filter_map(|m| match payload::read(&m) {
+    let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
+    let reports = repairs.filter_map(|m| match payload::read(&m) {
         Some(Arrived::Report(_, r)) => Some(r),
         Some(Arrived::Commit(..) | Arrived::Boundary(..)) | None => None,
     });
@@ -202,7 +215,7 @@ fn who_is_left_alone_by_the_replacing_view_asks_nobody_about_the_tail_later() {
 }
 
 #[test]
-fn a_merge_boundary_is_encoded_as_documented_and_malformed_ones_are_rejected() {
+fn merge_boundary_round_trips_and_rejects_malformed_input() {
     let view = crate::testing::solo::view(7, &[1, 2]);
     for is_request in [false, true] {
         let boundary = Boundary { last: 258, is_request };

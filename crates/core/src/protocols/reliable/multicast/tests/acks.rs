@@ -1,4 +1,4 @@
-//! NAKACK4: acknowledgements empty the sender's window and make it wait (S0-1, S0-16, S0-20).
+//! NAKACK4: acknowledgements purge the send window and apply backpressure (S0-1, S0-16, S0-20).
 
 use super::*;
 use crate::stack::query::SendCapacity;
@@ -57,25 +57,26 @@ fn ack(n: i64) -> wire::Message {
     m.with_header(ProtId::NAKACK4, Header::NakAck(NakAckHeader::Ack(n)))
 }
 
-/// What the application of `s` was given since the last call, and not consumed yet.
-fn taken(s: &mut Solo) -> Vec<Consumed> {
+/// Returns the receipts for the messages delivered to `s` since the last call.
+fn take_receipts(s: &mut Solo) -> Vec<Consumed> {
     let given = |ev| match ev {
         AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
     };
-    s.told().into_iter().flat_map(given).collect()
+    s.app_events().into_iter().flat_map(given).collect()
 }
 
-fn consume(s: &mut Solo, what: Vec<Consumed>) {
-    s.stack.submit(s.now, Command::Consumed(what));
+fn consume(s: &mut Solo, receipts: Vec<Consumed>) {
+    s.stack.submit(s.now, Command::Consumed(receipts));
 }
 
 fn consume_all(s: &mut Solo) {
-    let all = taken(s);
+    let all = take_receipts(s);
     consume(s, all);
 }
 
-/// Member 1 of a group of two, with so many multicasts sent and its own copies consumed.
+/// Returns member 1 of a group of two, after it has sent `n` multicasts and consumed their
+/// loopback.
 fn sender(n: i64) -> Solo {
     let mut a = new_member(1, &[1, 2], config());
     for i in 1..=n {
@@ -85,23 +86,23 @@ fn sender(n: i64) -> Solo {
     a
 }
 
-fn room(s: &Solo) -> SendCapacity {
+fn send_capacity(s: &Solo) -> SendCapacity {
     match s.ask(|reply| Query::SendCapacity { dest: None, oob: false, bytes: 1, reply }) {
         Some(r) => r,
         other => panic!("{other:?}"),
     }
 }
 
-/// The header of a message as it travels, without the protocol's number.
+/// Returns the encoded NAKACK4 header of `m` in hexadecimal.
 fn hex(m: &wire::Message) -> String {
     let mut out = Vec::new();
-    let header = m.headers.get(ProtId::NAKACK4).expect("it is ours");
+    let header = m.headers.get(ProtId::NAKACK4).expect("the message has a NAKACK4 header");
     header.encode(ProtId::NAKACK4, &mut out);
     out.iter().map(|b| alloc::format!("{b:02x}")).collect()
 }
 
 #[test]
-fn headers_have_the_bytes_of_jgroups() {
+fn header_bytes_match_jgroups() {
     let mut a = sender(0);
     for n in 1..=5 {
         a.send(text("x"), None);
@@ -127,7 +128,10 @@ fn a_full_window_makes_the_sender_wait_in_order() {
     let mut a = sender(11);
     assert_eq!(numbers(&a.sent()), (1..=8).collect::<Vec<_>>());
     assert_eq!(a.stack.tokens_outstanding(), 3);
-    assert_eq!((room(&a).immediate, room(&a).limited_by), (false, [id(2)].into()));
+    assert_eq!(
+        (send_capacity(&a).immediate, send_capacity(&a).limited_by),
+        (false, [id(2)].into())
+    );
     a.arrive(2, ack(2));
     let sent = a.sent();
     assert_eq!(numbers(&sent), [9, 10]);
@@ -138,7 +142,7 @@ fn a_full_window_makes_the_sender_wait_in_order() {
 }
 
 #[test]
-fn after_a_second_a_waiting_sender_hears_who_it_waits_for() {
+fn blocked_send_is_reported_after_one_second() {
     let mut a = new_member(1, &[1, 2, 3], config());
     for i in 1..=9 {
         a.send(text("x"), Some(OpId(i)));
@@ -146,7 +150,7 @@ fn after_a_second_a_waiting_sender_hears_who_it_waits_for() {
     }
     a.arrive(3, ack(5));
     a.run(Duration::from_secs(1));
-    let blocked = a.told().into_iter().find_map(|ev| match ev {
+    let blocked = a.app_events().into_iter().find_map(|ev| match ev {
         AppEvent::Blocked { op, by, .. } => Some((op, by)),
         _ => None,
     });
@@ -154,21 +158,21 @@ fn after_a_second_a_waiting_sender_hears_who_it_waits_for() {
 }
 
 #[test]
-fn a_sender_that_does_not_consume_waits_for_itself() {
+fn unconsumed_loopback_blocks_the_sender() {
     let mut a = new_member(1, &[1], config());
     for i in 1..=9 {
         a.send(text("x"), Some(OpId(i)));
     }
-    assert_eq!(room(&a).limited_by, [id(1)]);
-    let taken = taken(&mut a);
-    consume(&mut a, taken);
+    assert_eq!(send_capacity(&a).limited_by, [id(1)]);
+    let receipts = take_receipts(&mut a);
+    consume(&mut a, receipts);
     assert_eq!(numbers(&a.sent()).len(), 9);
     consume_all(&mut a);
     assert_eq!(windows(&a, 1).messages, 0);
 }
 
 #[test]
-fn a_member_that_leaves_holds_up_nobody() {
+fn departed_member_no_longer_blocks_the_sender() {
     let mut a = sender(9);
     a.sent();
     a.install(view(2, &[1]));
@@ -178,12 +182,12 @@ fn a_member_that_leaves_holds_up_nobody() {
 }
 
 #[test]
-fn a_joiner_holds_up_what_it_may_lack_until_it_speaks_up() {
+fn joining_member_blocks_purging_until_it_acknowledges() {
     let mut a = sender(4);
     a.install(view(2, &[1, 2, 3]));
     a.arrive(2, ack(4));
     assert_eq!(windows(&a, 1).messages, 4);
-    // It missed everything: the announcement tells it.
+    // The joining member missed all messages and learns of them from the announcement.
     a.sent();
     a.run(ROUND);
     let announced = |m: &wire::Message| nak4(m) == Some(&NakAckHeader::HighestSeqno(4));
@@ -192,11 +196,11 @@ fn a_joiner_holds_up_what_it_may_lack_until_it_speaks_up() {
     assert_eq!(windows(&a, 1).messages, 0);
     a.sent();
     a.run(ROUND * 10);
-    assert!(a.sent().is_empty(), "and then the wire is quiet");
+    assert!(a.sent().is_empty(), "traffic stops afterwards");
 }
 
 #[test]
-fn acknowledgements_of_strangers_and_of_the_future_count_for_nothing() {
+fn acks_from_non_members_or_for_unsent_seqnos_are_ignored() {
     let mut a = sender(3);
     a.arrive(9, ack(3));
     assert_eq!(a.stack.dropped(DropReason::NotAMember), 1);
@@ -209,14 +213,14 @@ fn acknowledgements_of_strangers_and_of_the_future_count_for_nothing() {
 }
 
 #[test]
-fn what_is_consumed_is_acknowledged_and_nothing_else() {
+fn only_consumed_messages_are_acknowledged() {
     let mut b = new_member(2, &[1, 2], config());
     for n in 1..=6 {
         b.arrive(1, msg(n));
     }
     b.run(ROUND * 2);
     assert!(acks(&b.sent()).is_empty());
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     assert_eq!(all.len(), 6);
     consume(&mut b, all[..2].to_vec());
     assert_eq!(acks(&b.sent()), [2]);
@@ -228,7 +232,7 @@ fn what_is_consumed_is_acknowledged_and_nothing_else() {
 }
 
 #[test]
-fn messages_of_the_membership_pass_a_full_window_and_are_never_counted() {
+fn gms_messages_bypass_the_window_and_need_no_consumption() {
     let mut a = sender(9);
     a.sent();
     let header = Header::Gms(Box::new(wire::header::GmsHeader {
@@ -245,40 +249,40 @@ fn messages_of_the_membership_pass_a_full_window_and_are_never_counted() {
 }
 
 #[test]
-fn a_message_that_must_not_wait_is_refused_with_the_reason() {
+fn nonblocking_send_is_refused_with_its_blockers() {
     let mut a = sender(8);
     let mut m = text("now");
     m.hints |= Hints::DONT_BLOCK;
-    a.told();
+    a.app_events();
     a.send(m, Some(OpId(99)));
-    let told = a.told();
+    let events = a.app_events();
     let refusal = SendRefusal::WouldBlock { by: [id(2)].into() };
     let expected = OpResult::Refused(refusal);
-    let is_it = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OpId(99), result } if *result == expected);
-    assert!(told.iter().any(is_it), "{told:?}");
+    let is_refusal = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OpId(99), result } if *result == expected);
+    assert!(events.iter().any(is_refusal), "{events:?}");
 }
 
 #[test]
-fn a_waiting_message_can_be_taken_back() {
+fn queued_message_can_be_withdrawn() {
     let mut a = sender(10);
     a.sent();
     a.event_down(Event::Flow(FlowEvent::Withdraw {
         op: OpId(9),
         cause: crate::Withdrawal::Expired,
     }));
-    let told = a.told();
+    let events = a.app_events();
     let not_sent = |ev: &AppEvent| {
         matches!(ev, AppEvent::Resolved { op: OpId(9), result: OpResult::Refused(SendRefusal::NotSent { by }) }
             if by[..] == [id(2)])
     };
-    assert!(told.iter().any(not_sent), "{told:?}");
+    assert!(events.iter().any(not_sent), "{events:?}");
     a.arrive(2, ack(8));
     let sent = a.sent();
     assert_eq!(sent[0].body.as_bytes().map(|b| b.to_vec()), Some(b"10".to_vec()));
 }
 
 #[test]
-fn the_end_of_the_stack_ends_every_wait() {
+fn stop_resolves_all_queued_sends() {
     let mut a = sender(10);
     let now = a.now;
     a.stack.stop(now);
@@ -286,7 +290,7 @@ fn the_end_of_the_stack_ends_every_wait() {
 }
 
 #[test]
-fn a_call_that_waits_is_given_one_window_ahead() {
+fn pending_operation_acknowledges_one_window_in_advance() {
     let mut b = new_member(2, &[1, 2], config());
     for n in 1..=8 {
         b.arrive(1, msg(n));
@@ -300,9 +304,9 @@ fn a_call_that_waits_is_given_one_window_ahead() {
     }
     b.run(ROUND * 2);
     assert!(acks(&b.sent()).iter().all(|n| *n == 8), "one window and no more");
-    // What was given ahead is made up for first.
+    // Consumption first pays off the messages that were acknowledged in advance.
     b.stack.inject_change(crate::GroupChange::CallsPending(false));
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     consume(&mut b, all[..8].to_vec());
     assert!(acks(&b.sent()).is_empty());
     consume(&mut b, all[8..10].to_vec());
@@ -326,7 +330,7 @@ fn a_lost_acknowledgement_is_repeated_when_the_sender_announces() {
 }
 
 #[test]
-fn a_lost_message_is_asked_of_its_sender_alone() {
+fn lost_message_is_requested_only_from_its_sender() {
     let mut g = new_group(&[1, 2, 3]);
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
@@ -339,12 +343,12 @@ fn a_lost_message_is_asked_of_its_sender_alone() {
         }
         to == id(3) && matches!(nak4(m), Some(NakAckHeader::Msg(2)))
     });
-    assert_eq!(heard(&mut g[2]), ["1", "2", "3"]);
+    assert_eq!(delivered_texts(&mut g[2]), ["1", "2", "3"]);
     assert!(asked.iter().all(|to| *to == id(1)));
 }
 
 #[test]
-fn nothing_is_acknowledged_or_dropped_between_a_digest_and_its_view() {
+fn suspension_withholds_acks_and_purging() {
     let mut a = sender(2);
     a.event_down(Event::Stability(StabilityEvent::SuspendStable(
         Suspension::View,
@@ -362,7 +366,7 @@ fn nothing_is_acknowledged_or_dropped_between_a_digest_and_its_view() {
 }
 
 #[test]
-fn a_view_that_all_have_does_not_end_the_suspension_of_a_merge() {
+fn view_resume_does_not_end_a_merge_suspension() {
     let mut a = sender(2);
     a.event_down(Event::Stability(StabilityEvent::SuspendStable(
         Suspension::Merge,
@@ -380,7 +384,7 @@ fn a_view_that_all_have_does_not_end_the_suspension_of_a_merge() {
 }
 
 #[test]
-fn a_suspension_that_nobody_ends_ends_by_itself() {
+fn ack_suspension_expires() {
     let mut a = sender(9);
     a.event_down(Event::Stability(StabilityEvent::SuspendStable(
         Suspension::View,
@@ -393,7 +397,7 @@ fn a_suspension_that_nobody_ends_ends_by_itself() {
 }
 
 #[test]
-fn members_that_count_bytes_bound_them_too() {
+fn rgroups_members_also_limit_window_bytes() {
     let config = Nakack4Config { capacity_bytes: ByteSize(1000), ..config() };
     let layer = Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>;
     let mut a = Solo::topped(
@@ -410,7 +414,7 @@ fn members_that_count_bytes_bound_them_too() {
 }
 
 #[test]
-fn with_dynamic_buffers_nobody_waits() {
+fn dynamic_buffers_never_block() {
     let config = Nakack4Config { dynamic_buffers: true, ..config() };
     let mut a = new_member(1, &[1, 2], config);
     for _ in 0..20 {
@@ -420,7 +424,7 @@ fn with_dynamic_buffers_nobody_waits() {
 }
 
 #[test]
-fn own_messages_without_a_copy_count_as_consumed() {
+fn messages_without_loopback_count_as_consumed() {
     let mut a = sender(0);
     for _ in 0..8 {
         let mut m = text("x");
@@ -432,7 +436,7 @@ fn own_messages_without_a_copy_count_as_consumed() {
 }
 
 #[test]
-fn a_joiner_acknowledges_from_its_digest_on() {
+fn joining_member_acknowledges_from_its_digest() {
     let layer = Box::new(ReliableMulticast::new(config())) as Box<dyn Protocol>;
     let mut b = Solo::new(2, [layer].into());
     b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (2, 0, 0)]))));
@@ -444,7 +448,8 @@ fn a_joiner_acknowledges_from_its_digest_on() {
     assert!(acks(&b.sent()).is_empty());
     b.run(ROUND);
     assert_eq!(acks(&b.sent()), [6]);
-    // One that knows nothing of us is told what the digest said.
+    // A sender that has missed the acknowledgement announces again, and the acknowledgement is
+    // repeated.
     let header = Header::NakAck(NakAckHeader::HighestSeqno(6));
     let m = wire::Message::multicast(Body::Empty).with_flags(Flags::OOB);
     b.arrive(1, m.with_header(ProtId::NAKACK4, header));

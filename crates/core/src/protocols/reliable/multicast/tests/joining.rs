@@ -1,4 +1,4 @@
-//! R07, R08, R09: joining, leaving, coming back, merging: which windows exist and where they begin.
+//! R07, R08, R09: how joins, leaves, rejoins and merges create and position windows.
 
 use super::*;
 use crate::{MembershipEvent, StabilityEvent};
@@ -8,20 +8,20 @@ fn newcomer(me: u64) -> Solo {
 }
 
 #[test]
-fn early_multicasts_wait_for_the_end_of_the_join_and_the_digest_decides() {
+fn early_multicasts_are_delivered_from_the_join_digest() {
     let mut c = newcomer(3);
     for n in 4..=7 {
         c.arrive(1, numbered(n, text(&n.to_string())));
     }
-    assert!(heard(&mut c).is_empty());
+    assert!(delivered_texts(&mut c).is_empty());
     c.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (3, 0, 0)]))));
     c.install(view(2, &[1, 3]));
     c.event_down(Event::Membership(MembershipEvent::BecomeServer));
-    assert_eq!(heard(&mut c), ["6", "7"]);
+    assert_eq!(delivered_texts(&mut c), ["6", "7"]);
 }
 
 #[test]
-fn at_most_so_many_multicasts_of_a_sender_wait() {
+fn early_multicasts_are_limited_per_sender() {
     let mut c = newcomer(3);
     for n in 1..=51 {
         c.arrive(1, numbered(n, text(&n.to_string())));
@@ -29,11 +29,11 @@ fn at_most_so_many_multicasts_of_a_sender_wait() {
     assert_eq!(c.stack.dropped(DropReason::OverLimit), 1);
     c.install(view(2, &[1, 3]));
     c.event_down(Event::Membership(MembershipEvent::BecomeServer));
-    assert_eq!(heard(&mut c).len(), 50);
+    assert_eq!(delivered_texts(&mut c).len(), 50);
 }
 
 #[test]
-fn what_the_digest_knows_beyond_what_was_delivered_is_asked_for() {
+fn undelivered_messages_in_the_digest_are_requested() {
     let mut c = newcomer(3);
     c.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 7)]))));
     c.install(view(2, &[1, 3]));
@@ -49,41 +49,41 @@ fn what_the_digest_knows_beyond_what_was_delivered_is_asked_for() {
 }
 
 #[test]
-fn a_coordinator_prepares_for_joiners_before_the_view_is_installed() {
+fn pending_view_creates_windows_for_joining_members() {
     let mut a = member(1, &[1], tcp());
     a.event_down(Event::Membership(MembershipEvent::PendingView(view(2, &[1, 3]))));
     a.arrive(3, numbered(1, text("early")));
-    assert_eq!(heard(&mut a), ["early"]);
+    assert_eq!(delivered_texts(&mut a), ["early"]);
 }
 
 #[test]
-fn what_a_joiner_sent_before_the_view_arrived_is_asked_for_once_it_is_a_member() {
+fn non_member_multicasts_are_requested_after_its_join() {
     let mut g: Vec<Solo> = [member(2, &[1, 2], tcp()), member(3, &[1, 2, 3], tcp())].into();
     for n in 1..=10 {
         g[1].send(text(&n.to_string()), None);
     }
     exchange(&mut g, |_, _, _| false);
-    assert!(heard(&mut g[0]).is_empty());
+    assert!(delivered_texts(&mut g[0]).is_empty());
     assert_eq!(g[0].stack.dropped(DropReason::NotAMember), 10);
     g[0].install(view(2, &[1, 2, 3]));
     pass_time(&mut g, MS * 20, |_, _, _| false);
     let expected: Vec<String> = (1..=10).map(|n| n.to_string()).collect();
-    assert_eq!(heard(&mut g[0]), expected);
+    assert_eq!(delivered_texts(&mut g[0]), expected);
 }
 
 #[test]
-fn nothing_of_a_member_that_left_is_delivered() {
+fn multicasts_of_a_former_member_are_dropped() {
     let mut b = member(2, &[1, 2, 3], tcp());
     b.arrive(1, numbered(2, text("2")));
     b.install(view(2, &[2, 3]));
     b.arrive(1, numbered(1, text("1")));
-    assert!(heard(&mut b).is_empty());
+    assert!(delivered_texts(&mut b).is_empty());
     b.run(ROUND * 3);
-    assert!(b.sent().is_empty(), "and nothing of it is asked for");
+    assert!(b.sent().is_empty(), "no retransmission is requested");
 }
 
 #[test]
-fn an_endpoint_that_reconnects_starts_from_one_and_everything_arrives() {
+fn reconnected_member_restarts_at_seqno_one() {
     let mut g = group(&[1, 2], &tcp());
     for generation in 0..4u64 {
         if generation > 0 {
@@ -106,13 +106,13 @@ fn an_endpoint_that_reconnects_starts_from_one_and_everything_arrives() {
         }
         pass_time(&mut g, ROUND * 2, |_, _, m| number(m) == Some(10) && m.dest.is_none());
         let expected: Vec<String> = (1..=10).map(|n| n.to_string()).collect();
-        assert_eq!(heard(&mut g[1]), expected, "generation {generation}");
+        assert_eq!(delivered_texts(&mut g[1]), expected, "generation {generation}");
         assert_eq!(gauge(&g[0], "not_found"), 0);
     }
 }
 
 #[test]
-fn a_merge_digest_moves_windows_forward_and_never_back_and_never_our_own() {
+fn merge_digest_only_advances_receive_windows() {
     let mut b = member(2, &[1, 2], tcp());
     b.send(text("own"), None);
     for n in 1..=3 {
@@ -135,15 +135,15 @@ fn a_merge_digest_moves_windows_forward_and_never_back_and_never_our_own() {
 }
 
 #[test]
-fn what_a_merge_shows_to_be_missing_is_asked_for_without_moving_the_window() {
+fn sent_so_far_opens_gaps_without_moving_the_window() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
-    b.event_down(Event::Stability(StabilityEvent::SentSoFar(pairs(&[(1, 4, 4), (3, 9, 9)]))));
+    b.event_down(Event::Stability(StabilityEvent::HighestSent(pairs(&[(1, 4, 4), (3, 9, 9)]))));
     assert_eq!((windows(&b, 1).delivered, gauge(&b, "xmit_table_missing_messages")), (1, 3));
 }
 
 #[test]
-fn a_set_digest_creates_what_is_missing_only() {
+fn set_digest_creates_only_missing_windows() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
     b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[
@@ -160,14 +160,14 @@ fn the_digest_names_the_members_in_view_order() {
     let mut b = member(2, &[3, 1, 2], tcp());
     b.send(text("x"), None);
     b.arrive(3, numbered(2, text("")));
-    let Some(d) = b.ask(|reply| Query::Digest(reply)) else { panic!("it has a digest") };
+    let Some(d) = b.ask(|reply| Query::Digest(reply)) else { panic!("no digest") };
     assert_eq!(d, pairs(&[(3, 0, 2), (1, 0, 0), (2, 1, 1)]));
     let Some(one) = b.ask(|reply| Query::DigestOf(id(2), reply)) else { panic!("one entry") };
     assert_eq!(one, pairs(&[(2, 1, 1)]));
 }
 
 #[test]
-fn a_former_member_is_not_asked_for_numbers_of_its_former_life() {
+fn seqnos_of_an_earlier_incarnation_are_not_requested() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
     b.install(view(2, &[2]));

@@ -1,15 +1,15 @@
-//! R01, R05, S1-3, S1-4: whatever is lost is repaired, in time, and then the wire is quiet.
+//! R01, R05, S1-3, S1-4: lost messages are recovered in time, after which traffic stops.
 
 use super::*;
 use crate::{AckEvent, MembershipEvent, StabilityEvent};
 
-/// Loses the first `n` messages for which `what` holds.
+/// Returns a filter that drops the first `n` messages that match `predicate`.
 fn lose_first(
     mut n: u32,
-    what: impl Fn(&wire::Message) -> bool,
+    predicate: impl Fn(&wire::Message) -> bool,
 ) -> impl FnMut(Uuid, Uuid, &wire::Message) -> bool {
     move |_, _, m| {
-        let lost = n > 0 && what(m);
+        let lost = n > 0 && predicate(m);
         n -= u32::from(lost);
         lost
     }
@@ -27,20 +27,20 @@ fn a_lost_last_message_is_repaired_soon_after_the_burst() {
     }
     let mut drop = lose_first(1, |m| number(m) == Some(5));
     pass_time(&mut g, MS * 60, &mut drop);
-    assert_eq!(heard(&mut g[1]), ["1", "2", "3", "4", "5"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3", "4", "5"]);
 }
 
 #[test]
-fn a_lost_last_message_and_two_lost_announcements_are_repaired_within_three_rounds() {
+fn last_message_survives_two_lost_announcements() {
     let mut g = group(&[1, 2], &tcp());
     g[0].send(text("x"), None);
     let mut last = lose_first(1, |m| number(m) == Some(1));
     let mut announcements = lose_first(2, is_announcement);
     pass_time(&mut g, ROUND * 3, |a, b, m| last(a, b, m) || announcements(a, b, m));
-    assert_eq!(heard(&mut g[1]), ["x"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["x"]);
 }
 
-/// Like [`group`], but of rgroups members, which can be asked what they have.
+/// Like [`group`], but with rgroups members, which support delivery confirmation.
 fn tagged_group(n: u64) -> Vec<Solo> {
     let ids: Vec<Uuid> = (1..=n).map(crate::testing::cluster::tagged).collect();
     let view = alloc::sync::Arc::new(crate::View::new(1, ids[0], ids.clone()));
@@ -61,18 +61,18 @@ fn a_last_message_is_repaired_in_the_round_after_any_outage() {
         g[0].send(text("x"), None);
         pass_time(&mut g, ROUND * 30, |_, _, _| true);
         pass_time(&mut g, ROUND + MS * 100, |_, _, _| false);
-        assert_eq!(heard(&mut g[1]), ["x"]);
+        assert_eq!(delivered_texts(&mut g[1]), ["x"]);
     }
 }
 
 #[test]
-fn a_last_number_is_announced_at_once_when_somebody_owes_an_answer() {
+fn overdue_response_triggers_an_announcement() {
     let mut g = group(&[1, 2], &tcp());
     g[0].send(text("x"), None);
     pass_time(&mut g, ROUND * 5 + ROUND / 4, |_, _, _| true);
     g[0].event_down(Event::Ack(AckEvent::Unacknowledged([id(2)].into())));
     pass_time(&mut g, ROUND / 4, |_, _, _| false);
-    assert_eq!(heard(&mut g[1]), ["x"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["x"]);
 }
 
 fn assert_quiet(g: &mut [Solo]) {
@@ -86,7 +86,7 @@ fn assert_quiet(g: &mut [Solo]) {
 }
 
 #[test]
-fn after_the_repair_the_wire_is_quiet_and_no_timer_runs() {
+fn traffic_and_timers_stop_after_recovery() {
     let mut g = tagged_group(3);
     g[0].send(text("x"), None);
     pass_time(&mut g, ROUND * 4, lose_first(2, |m| number(m) == Some(1)));
@@ -94,7 +94,7 @@ fn after_the_repair_the_wire_is_quiet_and_no_timer_runs() {
 }
 
 #[test]
-fn with_jgroups_members_the_wire_is_quiet_once_the_message_is_stable() {
+fn announcements_to_jgroups_members_stop_at_stability() {
     let mut g = group(&[1, 2, 3], &tcp());
     g[0].send(text("x"), None);
     pass_time(&mut g, ROUND * 4, |_, _, _| false);
@@ -113,27 +113,27 @@ fn a_steady_sender_announces_nothing() {
 }
 
 #[test]
-fn a_lost_request_and_a_lost_answer_are_repeated_in_the_next_round() {
+fn lost_request_or_response_is_retried_next_round() {
     let mut g = group(&[1, 2], &tcp());
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
     let mut data = lose_first(1, |m| number(m) == Some(2));
     let mut request = lose_first(1, |m| matches!(nak(m), Some(NakAckHeader::XmitReq(_))));
-    let mut answer = lose_first(1, |m| matches!(nak(m), Some(NakAckHeader::XmitRsp(_))));
-    pass_time(&mut g, ROUND * 4, |a, b, m| data(a, b, m) || request(a, b, m) || answer(a, b, m));
-    assert_eq!(heard(&mut g[1]), ["1", "2", "3"]);
+    let mut response = lose_first(1, |m| matches!(nak(m), Some(NakAckHeader::XmitRsp(_))));
+    pass_time(&mut g, ROUND * 4, |a, b, m| data(a, b, m) || request(a, b, m) || response(a, b, m));
+    assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
     assert_eq!(gauge(&g[1], "xmit_reqs_sent"), 3);
 }
 
 #[test]
-fn a_gap_is_asked_for_early() {
+fn gap_is_requested_early() {
     let mut g = group(&[1, 2], &tcp());
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
     pass_time(&mut g, MS * 6, lose_first(1, |m| number(m) == Some(2)));
-    assert_eq!(heard(&mut g[1]), ["1", "2", "3"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn a_big_burst_of_gaps_is_repaired_with_bounded_packets() {
         number(m).is_some_and(|n| n % 2 == 0)
     });
     let expected: Vec<String> = (1..=total).map(|n| n.to_string()).collect();
-    assert_eq!(heard(&mut g[1]), expected);
+    assert_eq!(delivered_texts(&mut g[1]), expected);
     assert!(largest <= 1200, "{largest}");
     assert!(requests <= 10, "{requests}");
 }
@@ -166,27 +166,27 @@ fn a_message_lost_by_all_is_multicast_again_once() {
     }
     pass_time(&mut g, MS * 10, lose_first(8, |m| number(m) == Some(2)));
     for m in &mut g[1..] {
-        assert_eq!(heard(m), ["1", "2", "3"]);
+        assert_eq!(delivered_texts(m), ["1", "2", "3"]);
     }
     assert_eq!(gauge(&g[0], "retransmissions"), 1);
 }
 
 #[test]
-fn who_asks_again_is_answered_alone() {
+fn repeated_request_is_answered_by_unicast() {
     let mut g = group(&[1, 2, 3], &Nakack2Config::default());
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
-    // The original and the repetition to all are lost at member 2.
+    // Member 2 loses both the original and the multicast retransmission.
     let lose = |_, to, m: &wire::Message| to == id(2) && number(m) == Some(2);
     pass_time(&mut g, ROUND * 2, lose);
-    assert_eq!(heard(&mut g[1]), ["1", "2", "3"]);
-    assert_eq!(heard(&mut g[2]), ["1", "2", "3"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
+    assert_eq!(delivered_texts(&mut g[2]), ["1", "2", "3"]);
     assert_eq!(gauge(&g[0], "xmit_rsps_sent"), 1);
 }
 
 #[test]
-fn when_the_sender_does_not_answer_another_member_is_asked() {
+fn request_falls_back_to_another_member() {
     let mut g = group(&[1, 2, 3], &tcp());
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
@@ -195,12 +195,12 @@ fn when_the_sender_does_not_answer_another_member_is_asked() {
         to == id(2) && from == id(1) && (number(m) == Some(2) || number(m).is_none())
     };
     pass_time(&mut g, ROUND * 5, lose);
-    assert_eq!(heard(&mut g[1]), ["1", "2", "3"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
     assert_eq!(gauge(&g[2], "xmit_rsps_sent"), 1);
 }
 
 #[test]
-fn without_announcements_stability_tells_of_a_lost_last_message_a_round_late() {
+fn stability_reveals_a_lost_last_message_one_round_later() {
     let config = Nakack2Config { resend_last_seqno: false, ..tcp() };
     let mut g = group(&[1, 2], &config);
     g[0].send(text("x"), None);
@@ -208,10 +208,10 @@ fn without_announcements_stability_tells_of_a_lost_last_message_a_round_late() {
     let stable = pairs(&[(1, 0, 1), (2, 0, 0)]);
     g[1].event_down(Event::Stability(StabilityEvent::Stable(stable.clone())));
     pass_time(&mut g, ROUND, |_, _, _| false);
-    assert!(heard(&mut g[1]).is_empty(), "it may still be on its way");
+    assert!(delivered_texts(&mut g[1]).is_empty(), "the message may still be in flight");
     g[1].event_down(Event::Stability(StabilityEvent::Stable(stable)));
     pass_time(&mut g, MS * 10, |_, _, _| false);
-    assert_eq!(heard(&mut g[1]), ["x"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["x"]);
 }
 
 #[test]
@@ -219,47 +219,47 @@ fn reordering_causes_no_requests() {
     let all = [1, 2];
     let mut b = member(2, &all, tcp());
     let mut rng = crate::Rng::new(3);
-    let mut flying: Vec<(Time, i64)> = Vec::new();
-    let mut asked = 0;
+    let mut in_flight: Vec<(Time, i64)> = Vec::new();
+    let mut requests = 0;
     for n in 1..=4000i64 {
-        flying.push((b.now + rng.duration(Duration::ZERO, MS * 20), n));
-        flying.sort_unstable();
+        in_flight.push((b.now + rng.duration(Duration::ZERO, MS * 20), n));
+        in_flight.sort_unstable();
         b.run(Duration::from_micros(500));
-        while flying.first().is_some_and(|(at, _)| *at <= b.now) {
-            let (_, n) = flying.remove(0);
+        while in_flight.first().is_some_and(|(at, _)| *at <= b.now) {
+            let (_, n) = in_flight.remove(0);
             b.arrive(1, numbered(n, text("")));
         }
-        asked += b.sent().iter().filter(|m| nak(m).is_some()).count();
+        requests += b.sent().iter().filter(|m| nak(m).is_some()).count();
     }
-    assert!(asked <= 8, "{asked} requests for 4000 messages");
+    assert!(requests <= 8, "{requests} requests for 4000 messages");
 }
 
-/// One packet may hold any number of requests, each for thousands of messages.
+/// One packet may contain any number of requests, each for thousands of messages.
 #[test]
-fn what_the_requests_of_one_turn_are_answered_with_is_bounded() {
+fn retransmissions_per_turn_are_bounded() {
     let mut a = member(1, &[1, 2], tcp());
     const KEPT: i64 = 1000;
     for _ in 0..KEPT {
         a.send(text("x"), None);
     }
     a.sent();
-    // Each names another unsent number too, so that none is a duplicate.
+    // Each request also names a different unsent sequence number, so that none is a duplicate.
     let request = |n: usize| {
         let list: wire::SeqnoList = (1..=KEPT).chain([KEPT + 1 + n as i64]).collect();
         let header = Header::NakAck(NakAckHeader::XmitReq(Some(id(1).into())));
         retransmit::request(id(1).into(), ProtId::NAKACK2, header, list)
     };
-    let flood = Served::MESSAGES / KEPT as usize + 1;
+    let flood = RetransmitBudget::MESSAGES / KEPT as usize + 1;
     a.arrive_all(2, (0..flood).map(request));
-    assert_eq!(a.sent().len(), Served::MESSAGES);
+    assert_eq!(a.sent().len(), RetransmitBudget::MESSAGES);
     a.run(MS);
     a.sent();
     a.arrive(2, request(0));
-    assert_eq!(a.sent().len(), KEPT as usize, "whoever asks again is served");
+    assert_eq!(a.sent().len(), KEPT as usize, "the budget resets in a later turn");
     a.arrive(2, request(0));
     assert!(a.sent().is_empty(), "a duplicate is not answered");
     a.run(MS);
     a.sent();
     a.arrive(2, request(0));
-    assert_eq!(a.sent().len(), KEPT as usize, "a repeated request is");
+    assert_eq!(a.sent().len(), KEPT as usize, "a later repetition is answered");
 }

@@ -1,4 +1,4 @@
-//! Reliable multicast between small stacks: loss, order, joining, leaving, stability.
+//! Tests of reliable multicast between minimal stacks: loss, order, joining, leaving and stability.
 
 use super::*;
 use crate::stack::query::WindowGauge;
@@ -23,7 +23,7 @@ fn tcp() -> Nakack2Config {
     Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() }
 }
 
-/// A member of a group of these, ready to receive.
+/// Returns member `me` of the group `all`, ready to receive.
 fn member(me: u64, all: &[u64], config: Nakack2Config) -> Solo {
     let mut s =
         Solo::new(me, [Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>].into());
@@ -44,7 +44,7 @@ fn oob(s: &str) -> wire::Message {
     text(s).with_flags(Flags::OOB)
 }
 
-fn heard(s: &mut Solo) -> Vec<String> {
+fn delivered_texts(s: &mut Solo) -> Vec<String> {
     s.delivered().into_iter().map(|(_, b)| String::from_utf8_lossy(&b).into_owned()).collect()
 }
 
@@ -55,7 +55,7 @@ fn nak(m: &wire::Message) -> Option<&NakAckHeader> {
     }
 }
 
-/// The number of a first transmission or one repeated to all.
+/// Returns the sequence number of an original message or a multicast retransmission.
 fn number(m: &wire::Message) -> Option<i64> {
     match nak(m) {
         Some(NakAckHeader::Msg(n)) => Some(*n),
@@ -81,11 +81,11 @@ fn pairs(list: &[(u64, i64, i64)]) -> Digest {
 }
 
 fn windows(s: &Solo, of: u64) -> WindowGauge {
-    let Some(all) = s.ask(|reply| Query::Windows(reply)) else { panic!("it has windows") };
+    let Some(all) = s.ask(|reply| Query::Windows(reply)) else { panic!("no windows") };
     *all.iter().find(|w| w.peer == id(of)).expect("the member has a window")
 }
 
-/// A numbered multicast as member `from` would send it.
+/// Adds a NAKACK2 header with sequence number `n` to a multicast.
 fn numbered(n: i64, m: wire::Message) -> wire::Message {
     m.with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::Msg(n)))
 }

@@ -1,11 +1,11 @@
-//! R04, R12, R19: exactly once, order only among ordered messages, by every path.
+//! R04, R12, R19: exactly-once delivery on every path, with ordering only among regular messages.
 
 use super::*;
 use crate::protocols::faults::{Discard, DiscardConfig};
 use crate::{MembershipEvent, MessageBatch, StabilityEvent};
 
-/// All orders of `items`.
-fn orders(items: &[i64]) -> Vec<Vec<i64>> {
+/// Returns all permutations of `items`.
+fn permutations(items: &[i64]) -> Vec<Vec<i64>> {
     if items.is_empty() {
         return [Vec::new()].into();
     }
@@ -13,7 +13,7 @@ fn orders(items: &[i64]) -> Vec<Vec<i64>> {
     for (i, first) in items.iter().enumerate() {
         let mut rest = items.to_vec();
         rest.remove(i);
-        for mut tail in orders(&rest) {
+        for mut tail in permutations(&rest) {
             tail.insert(0, *first);
             out.push(tail);
         }
@@ -21,7 +21,7 @@ fn orders(items: &[i64]) -> Vec<Vec<i64>> {
     out
 }
 
-/// Messages 1, 2 (out of band), 3, 4 (out of band), 5.
+/// Returns message `n`, which is out-of-band if `n` is even.
 fn mixed(n: i64) -> wire::Message {
     let m = if n % 2 == 0 { oob(&n.to_string()) } else { text(&n.to_string()) };
     numbered(n, m)
@@ -37,8 +37,8 @@ fn check(got: &[String], order: &[i64]) {
 }
 
 #[test]
-fn every_order_of_arrival_delivers_each_message_once_and_ordered_ones_in_order() {
-    for order in orders(&[1, 2, 3, 4, 5]) {
+fn any_arrival_order_delivers_once_and_in_order() {
+    for order in permutations(&[1, 2, 3, 4, 5]) {
         for dropped in 0..=5 {
             for batched in [false, true] {
                 let mut b = member(2, &[1, 2], tcp());
@@ -49,13 +49,13 @@ fn every_order_of_arrival_delivers_each_message_once_and_ordered_ones_in_order()
                 } else {
                     first.into_iter().for_each(|m| b.arrive(1, m));
                 }
-                let mut got = heard(&mut b);
+                let mut got = delivered_texts(&mut b);
                 for n in [2, 4] {
                     let at_once = got.contains(&n.to_string());
                     assert_eq!(at_once, n != dropped, "{order:?}: no waiting for gaps");
                 }
                 order.iter().for_each(|n| b.arrive(1, mixed(*n)));
-                got.extend(heard(&mut b));
+                got.extend(delivered_texts(&mut b));
                 check(&got, &order);
                 assert_eq!(windows(&b, 1).delivered, 5);
             }
@@ -64,12 +64,12 @@ fn every_order_of_arrival_delivers_each_message_once_and_ordered_ones_in_order()
 }
 
 #[test]
-fn own_messages_come_back_once_and_in_order_of_their_numbers() {
+fn loopback_is_delivered_once_and_in_order() {
     let mut a = member(1, &[1, 2], tcp());
     a.send(text("1"), None);
     a.send(oob("2"), None);
     a.send(text("3"), None);
-    assert_eq!(heard(&mut a), ["1", "2", "3"]);
+    assert_eq!(delivered_texts(&mut a), ["1", "2", "3"]);
     assert_eq!((windows(&a, 1).delivered, windows(&a, 1).messages), (3, 3));
 }
 
@@ -87,14 +87,14 @@ fn messages_without_loopback_count_as_delivered_at_once() {
         }
         a.send(m, None);
     }
-    assert_eq!(heard(&mut a), expected);
+    assert_eq!(delivered_texts(&mut a), expected);
     assert_eq!(windows(&a, 1).delivered, 200);
     a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 200, 200), (2, 0, 0)]))));
     assert_eq!((windows(&a, 1).messages, windows(&a, 1).bytes), (0, 0));
 }
 
 #[test]
-fn an_own_copy_that_never_came_back_is_delivered_from_the_window() {
+fn lost_loopback_is_delivered_from_the_window() {
     let config = DiscardConfig { up: 1.0, excludes_self: false, ..DiscardConfig::default() };
     let layers: [Box<dyn Protocol>; 2] =
         [Box::new(Discard::new(config)), Box::new(ReliableMulticast::new(tcp()))];
@@ -103,17 +103,17 @@ fn an_own_copy_that_never_came_back_is_delivered_from_the_window() {
     a.event_down(Event::Membership(MembershipEvent::BecomeServer));
     a.send(text("x"), None);
     a.run(MS * 30);
-    assert_eq!(heard(&mut a), ["x"]);
+    assert_eq!(delivered_texts(&mut a), ["x"]);
 }
 
 #[test]
-fn unreliable_multicasts_have_no_number() {
+fn unreliable_multicasts_have_no_seqno() {
     let mut a = member(1, &[1, 2], tcp());
     a.send(text("u").with_flags(Flags::NO_RELIABILITY), None);
     a.send(text("r"), None);
     let numbers: Vec<_> = a.sent().iter().map(number).collect();
     assert_eq!(numbers, [None, Some(1)]);
-    assert_eq!(heard(&mut a), ["u", "r"]);
+    assert_eq!(delivered_texts(&mut a), ["u", "r"]);
 }
 
 #[test]
@@ -125,14 +125,14 @@ fn a_resent_copy_is_delivered_as_a_multicast() {
         m
     };
     b.arrive_all(1, [resent(1, text("1")), resent(2, oob("2"))]);
-    let told = b.told();
-    let all_multicast = told.iter().all(|e| match e {
+    let events = b.app_events();
+    let all_multicast = events.iter().all(|e| match e {
         AppEvent::Deliver(MessageBatch::List(d)) => {
             d.multicast && d.messages.iter().all(|m| m.is_multicast())
         }
         _ => true,
     });
-    let count: usize = told
+    let count: usize = events
         .iter()
         .map(
             |e| if let AppEvent::Deliver(MessageBatch::List(d)) = e { d.messages.len() } else { 0 },
@@ -143,7 +143,7 @@ fn a_resent_copy_is_delivered_as_a_multicast() {
 }
 
 #[test]
-fn a_request_with_nonsense_is_counted_and_ignored() {
+fn invalid_request_is_counted_and_ignored() {
     let mut b = member(2, &[1, 2], tcp());
     let mut m = text("not a list");
     m.dest = Some(id(2).into());
@@ -159,7 +159,7 @@ fn a_request_with_nonsense_is_counted_and_ignored() {
 #[test]
 fn attributes_are_found_by_jgroups_names() {
     let mut c = Nakack2Config::default();
-    c.set("xmit_interval", "500").expect("it exists");
-    c.set("use_mcast_xmit", "false").expect("it exists");
+    c.set("xmit_interval", "500").expect("the attribute exists");
+    c.set("use_mcast_xmit", "false").expect("the attribute exists");
     assert_eq!((c.xmit_interval, c.use_mcast_xmit), (MS * 500, false));
 }

@@ -1,10 +1,10 @@
-//! S0-21, S0-22, G1: everybody keeps what is not stable, and nothing else.
+//! S0-21, S0-22, G1: members retain exactly the messages that are not stable.
 
 use super::*;
 use crate::StabilityEvent;
 
 #[test]
-fn receivers_keep_delivered_messages_and_serve_them() {
+fn receivers_retain_and_retransmit_delivered_messages() {
     let mut g = group(&[1, 2, 3], &tcp());
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
@@ -15,10 +15,10 @@ fn receivers_keep_delivered_messages_and_serve_them() {
     let list: wire::SeqnoList = [2].into_iter().collect();
     let header = Header::NakAck(NakAckHeader::XmitReq(Some(id(1).into())));
     g[1].arrive(3, retransmit::request(id(2).into(), ProtId::NAKACK2, header, list));
-    let answer = g[1].sent().remove(0);
-    assert_eq!(answer.src, Some(id(1).into()));
-    g[2].arrive(1, answer);
-    assert_eq!(heard(&mut g[2]), ["1", "2", "3"]);
+    let response = g[1].sent().remove(0);
+    assert_eq!(response.src, Some(id(1).into()));
+    g[2].arrive(1, response);
+    assert_eq!(delivered_texts(&mut g[2]), ["1", "2", "3"]);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn stability_empties_every_window() {
 }
 
 #[test]
-fn nothing_is_purged_above_what_this_member_delivered() {
+fn purge_stops_at_the_delivered_mark() {
     let mut b = member(2, &[1, 2], tcp());
     for n in [1, 2, 4] {
         b.arrive(1, numbered(n, text("")));
@@ -47,7 +47,7 @@ fn nothing_is_purged_above_what_this_member_delivered() {
 }
 
 #[test]
-fn a_request_for_what_is_stable_is_counted_and_not_answered() {
+fn request_for_a_stable_message_is_counted_and_ignored() {
     let mut a = member(1, &[1, 2], tcp());
     a.send(text("x"), None);
     a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 1, 1), (2, 0, 0)]))));
@@ -60,7 +60,7 @@ fn a_request_for_what_is_stable_is_counted_and_not_answered() {
 }
 
 #[test]
-fn what_is_kept_for_others_is_bounded() {
+fn retained_messages_are_bounded() {
     let config = Nakack2Config { retain_limit: ByteSize(10_000), ..tcp() };
     let mut b = member(2, &[1, 2], config);
     for n in 1..=30 {
@@ -72,17 +72,17 @@ fn what_is_kept_for_others_is_bounded() {
 }
 
 #[test]
-fn a_window_may_be_told_to_keep_nothing() {
+fn discard_delivered_msgs_retains_nothing() {
     let config = Nakack2Config { discard_delivered_msgs: true, ..tcp() };
     let mut b = member(2, &[1, 2], config);
     b.arrive_all(1, [numbered(1, text("1")), numbered(2, text("2"))]);
-    assert_eq!(heard(&mut b), ["1", "2"]);
+    assert_eq!(delivered_texts(&mut b), ["1", "2"]);
     assert_eq!(windows(&b, 1).messages, 0);
 }
 
 #[cfg(feature = "mutants")]
 #[test]
-fn the_mutant_purges_what_is_not_stable() {
+fn mutant_purges_unstable_messages() {
     let mut a = member(1, &[1, 2], tcp());
     a.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
     a.send(text("x"), None);

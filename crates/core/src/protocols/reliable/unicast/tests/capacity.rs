@@ -1,4 +1,4 @@
-//! UNICAST4: the window to each member is bounded, and what was consumed is acknowledged (S0-1).
+//! UNICAST4: each send window is bounded, and messages are acknowledged on consumption (S0-1).
 
 use super::*;
 use crate::stack::query::SendCapacity;
@@ -8,7 +8,7 @@ fn config() -> Unicast4Config {
     Unicast4Config { capacity: 4, ack_threshold: 2, ..Default::default() }
 }
 
-fn new_stranger(me: u64) -> Solo {
+fn new_non_member(me: u64) -> Solo {
     let layer = ReliableUnicast::new(config());
     Solo::new(me, [Box::new(layer) as Box<dyn Protocol>].into())
 }
@@ -16,7 +16,7 @@ fn new_stranger(me: u64) -> Solo {
 fn new_group(all: &[u64]) -> Vec<Solo> {
     let v = view(1, all);
     let member = |m: &u64| {
-        let mut s = new_stranger(*m);
+        let mut s = new_non_member(*m);
         s.install(Arc::clone(&v));
         s
     };
@@ -53,19 +53,19 @@ fn acks(sent: &[wire::Message]) -> Vec<i64> {
     sent.iter().filter_map(ack).collect()
 }
 
-fn taken(s: &mut Solo) -> Vec<Consumed> {
+fn take_receipts(s: &mut Solo) -> Vec<Consumed> {
     let given = |ev| match ev {
         AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
     };
-    s.told().into_iter().flat_map(given).collect()
+    s.app_events().into_iter().flat_map(given).collect()
 }
 
-fn consume(s: &mut Solo, what: Vec<Consumed>) {
-    s.stack.submit(s.now, Command::Consumed(what));
+fn consume(s: &mut Solo, receipts: Vec<Consumed>) {
+    s.stack.submit(s.now, Command::Consumed(receipts));
 }
 
-/// Member 1 with so many messages sent to member 2, which has said nothing.
+/// Returns member 1 after it has sent `n` messages to member 2 without an acknowledgement.
 fn sender(n: u64) -> Solo {
     let mut a = new_group(&[1, 2, 3]).remove(0);
     for i in 1..=n {
@@ -74,7 +74,7 @@ fn sender(n: u64) -> Solo {
     a
 }
 
-/// Member 2 with so many messages of member 1.
+/// Returns member 2 after it has received `n` messages from member 1.
 fn receiver(n: i64) -> Solo {
     let mut b = new_group(&[1, 2]).remove(1);
     for i in 1..=n {
@@ -85,35 +85,35 @@ fn receiver(n: i64) -> Solo {
 
 fn hex(m: &wire::Message) -> String {
     let mut out = Vec::new();
-    let header = m.headers.get(ProtId::UNICAST4).expect("it is ours");
+    let header = m.headers.get(ProtId::UNICAST4).expect("the message has a UNICAST4 header");
     header.encode(ProtId::UNICAST4, &mut out);
     out.iter().map(|b| alloc::format!("{b:02x}")).collect()
 }
 
 #[test]
-fn headers_have_the_bytes_of_jgroups() {
+fn header_bytes_match_jgroups() {
     let mut a = sender(1);
     assert_eq!(hex(&a.sent()[0]), "0064000101000001");
     a.arrive(2, data4(1, "late", 2, 3));
     assert_eq!(hex(&a.sent()[0]), "0064020101", "SEND_FIRST_SEQNO");
     let mut b = receiver(2);
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     consume(&mut b, all);
     assert_eq!(hex(&b.sent()[0]), "006401010200000101");
 }
 
 #[test]
-fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
+fn full_window_blocks_only_its_destination() {
     let mut a = sender(6);
     a.send(text(3, "other"), None);
     assert_eq!(seqnos(&a.sent()), [1, 2, 3, 4, 1]);
-    let room =
+    let capacity =
         match a.ask(|reply| Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1, reply })
         {
             Some(r) => r,
             other => panic!("{other:?}"),
         };
-    assert_eq!((room.immediate, room.limited_by), (false, [id(2)].into()));
+    assert_eq!((capacity.immediate, capacity.limited_by), (false, [id(2)].into()));
     assert_eq!(a.stack.tokens_outstanding(), 2);
     a.arrive(2, ack4(1, 1));
     assert_eq!(seqnos(&a.sent()), [5]);
@@ -123,39 +123,39 @@ fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
 }
 
 #[test]
-fn a_window_with_room_says_so() {
+fn free_window_reports_immediate_capacity() {
     let a = sender(0);
-    let Some(SendCapacity { immediate, line_open, .. }) =
+    let Some(SendCapacity { immediate, queue_open, .. }) =
         a.ask(|reply| Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1, reply })
     else {
-        panic!("it answers");
+        panic!("no reply to the capacity query");
     };
-    assert!(immediate && line_open);
+    assert!(immediate && queue_open);
 }
 
 #[test]
-fn after_a_second_a_waiting_sender_hears_who_it_waits_for() {
+fn blocked_send_is_reported_after_one_second() {
     let mut a = sender(5);
     a.run(Duration::from_secs(1));
     let blocked = |ev: &AppEvent| matches!(ev, AppEvent::Blocked { op: Some(OpId(5)), by, .. } if by[..] == [id(2)]);
-    assert!(a.told().iter().any(blocked));
+    assert!(a.app_events().iter().any(blocked));
 }
 
 #[test]
-fn what_waits_for_a_member_that_leaves_is_refused() {
+fn queued_messages_to_a_departed_member_are_refused() {
     let mut a = sender(5);
     a.install(view(2, &[1, 3]));
     let refused = OpResult::Refused(SendRefusal::NotMember(id(2)));
-    let is_it = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OpId(5), result } if *result == refused);
-    assert!(a.told().iter().any(is_it));
+    let is_refusal = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OpId(5), result } if *result == refused);
+    assert!(a.app_events().iter().any(is_refusal));
 }
 
 #[test]
-fn what_is_consumed_is_acknowledged_and_nothing_else() {
+fn only_consumed_messages_are_acknowledged() {
     let mut b = receiver(4);
     b.run(ROUND * 2);
     assert!(acks(&b.sent()).is_empty());
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     consume(&mut b, all[..2].to_vec());
     assert_eq!(acks(&b.sent()), [2]);
     consume(&mut b, all[2..3].to_vec());
@@ -163,20 +163,20 @@ fn what_is_consumed_is_acknowledged_and_nothing_else() {
     b.run(ROUND);
     assert_eq!(acks(&b.sent()), [3], "in the next round");
     b.arrive(1, data4(2, "again", 4, 0));
-    assert_eq!(acks(&b.sent()), [3], "a sender that repeats itself is told at once");
+    assert_eq!(acks(&b.sent()), [3], "a duplicate is acknowledged immediately");
 }
 
 #[test]
-fn a_slow_consumer_loses_and_doubles_nothing() {
+fn slow_consumer_gets_each_message_exactly_once() {
     let mut g = new_group(&[1, 2]);
     for i in 0..12 {
         g[0].send(text(2, &i.to_string()), None);
     }
     let mut got = Vec::new();
     for _ in 0..30 {
-        // Longer than an idle connection lives.
+        // This exceeds the idle timeout of a connection.
         pass_time(&mut g, Duration::from_secs(25), |_, _, _| false);
-        for ev in g[1].told() {
+        for ev in g[1].app_events() {
             let AppEvent::Deliver(MessageBatch::List(d)) = ev else { continue };
             let bytes = |m: &Message| m.body.as_bytes().cloned().unwrap_or_default();
             got.extend(d.messages.iter().map(|m| String::from_utf8_lossy(&bytes(m)).into_owned()));
@@ -192,14 +192,14 @@ fn a_connection_whose_messages_are_not_consumed_is_kept() {
     let mut b = receiver(2);
     b.run(Duration::from_secs(60));
     assert_eq!(gauge(&b, "num_receive_connections"), 1);
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     consume(&mut b, all);
     b.run(Duration::from_secs(60));
     assert_eq!(gauge(&b, "num_receive_connections"), 0);
 }
 
 #[test]
-fn a_closed_connection_forgets_what_was_not_consumed() {
+fn closed_connection_forgets_unconsumed_messages() {
     let mut b = receiver(2);
     b.arrive(
         1,
@@ -208,15 +208,15 @@ fn a_closed_connection_forgets_what_was_not_consumed() {
     b.arrive(1, data4(2, "new", 1, 1));
     b.arrive(1, data4(2, "new", 2, 1));
     b.sent();
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     consume(&mut b, all[..2].to_vec());
-    assert!(acks(&b.sent()).is_empty(), "those were of the old connection");
+    assert!(acks(&b.sent()).is_empty(), "the receipts belong to the old connection");
     consume(&mut b, all[2..].to_vec());
     assert_eq!(acks(&b.sent()), [2]);
 }
 
 #[test]
-fn what_a_member_sent_before_it_left_is_acknowledged() {
+fn messages_of_a_departed_member_are_acknowledged() {
     let mut b = receiver(2);
     b.sent();
     b.install(view(2, &[2]));
@@ -225,21 +225,21 @@ fn what_a_member_sent_before_it_left_is_acknowledged() {
 }
 
 #[test]
-fn messages_to_oneself_are_bounded_by_what_is_consumed() {
+fn unicasts_to_self_are_bounded_by_consumption() {
     let mut a = sender(0);
     for i in 0..6 {
         a.send(text(1, &i.to_string()), Some(OpId(i)));
     }
     assert_eq!(a.stack.tokens_outstanding(), 2);
-    let all = taken(&mut a);
+    let all = take_receipts(&mut a);
     assert_eq!(all.len(), 4);
     consume(&mut a, all);
     assert_eq!(a.stack.tokens_outstanding(), 0);
-    assert_eq!(heard(&mut a), ["4", "5"]);
+    assert_eq!(delivered_texts(&mut a), ["4", "5"]);
 }
 
 #[test]
-fn the_end_of_the_stack_ends_every_wait_and_acknowledges_what_came() {
+fn stop_resolves_queued_sends_and_acknowledges() {
     let mut a = sender(6);
     a.arrive(2, data4(1, "x", 1, 0));
     a.sent();
@@ -249,8 +249,8 @@ fn the_end_of_the_stack_ends_every_wait_and_acknowledges_what_came() {
 }
 
 #[test]
-fn the_membership_speaks_to_strangers_without_a_bound() {
-    let mut a = new_stranger(1);
+fn unicasts_to_non_members_are_not_limited() {
+    let mut a = new_non_member(1);
     for _ in 0..6 {
         a.send(text(2, "join"), None);
     }
@@ -258,15 +258,15 @@ fn the_membership_speaks_to_strangers_without_a_bound() {
 }
 
 #[test]
-fn a_jgroups_sender_that_waits_may_send_a_message_now_and_then() {
+fn blocked_jgroups_sender_gets_periodic_grants() {
     let mut b = receiver(4);
     b.run(Duration::from_secs(4));
     assert!(acks(&b.sent()).is_empty());
     b.run(Duration::from_secs(2));
-    assert_eq!(acks(&b.sent()), [1], "or it would give the connection up");
+    assert_eq!(acks(&b.sent()), [1], "the grant keeps the connection alive");
     b.run(Duration::from_secs(60));
     assert_eq!(acks(&b.sent()), [2, 3, 4], "one window and no more");
-    let all = taken(&mut b);
+    let all = take_receipts(&mut b);
     consume(&mut b, all);
     b.run(Duration::from_secs(60));
     assert!(acks(&b.sent()).is_empty());

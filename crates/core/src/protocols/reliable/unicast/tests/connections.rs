@@ -1,20 +1,20 @@
-//! R07, R17, R18, B04: how connections begin, are replaced, and end.
+//! R07, R17, R18, B04: opening, replacing and closing connections.
 
 use super::*;
 
 #[test]
 fn a_connection_works_before_there_is_a_view() {
-    let mut g: Vec<Solo> = [stranger(1), stranger(2)].into();
+    let mut g: Vec<Solo> = [non_member(1), non_member(2)].into();
     g[0].send(text(2, "join"), None);
     pass_time(&mut g, ROUND * 3, lose_first(1, |m| number(m).is_some()));
-    assert_eq!(heard(&mut g[1]), ["join"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["join"]);
     g[1].send(text(1, "welcome"), None);
     exchange(&mut g, |_, _, _| false);
-    assert_eq!(heard(&mut g[0]), ["welcome"]);
+    assert_eq!(delivered_texts(&mut g[0]), ["welcome"]);
 }
 
 #[test]
-fn each_peer_has_a_connection_number_of_its_own() {
+fn each_peer_has_its_own_connection_id() {
     let mut a = group(&[1, 2, 3]).remove(0);
     assert_eq!(
         (conn_of_next(&mut a, 2), conn_of_next(&mut a, 3), conn_of_next(&mut a, 2)),
@@ -23,20 +23,24 @@ fn each_peer_has_a_connection_number_of_its_own() {
 }
 
 #[test]
-fn a_message_of_an_unknown_connection_waits_and_its_beginning_is_asked_for_once() {
+fn unknown_connection_buffers_and_requests_first_once() {
     let mut b = group(&[1, 2]).remove(1);
     b.arrive(1, data(text(2, "5"), 5, 3, false));
     b.arrive(1, data(text(2, "6"), 6, 3, false));
     let sent = b.sent();
-    assert_eq!(sent.len(), 1, "at most once in two seconds");
+    assert_eq!(sent.len(), 1, "at most one request per sync_min_interval");
     assert!(matches!(unicast(&sent[0]), Some(UnicastHeader::SendFirstSeqno { .. })));
-    assert!(heard(&mut b).is_empty());
+    assert!(delivered_texts(&mut b).is_empty());
     b.arrive(1, data(text(2, "4"), 4, 3, true));
-    assert_eq!(heard(&mut b), ["4", "5", "6"], "from the number that was said to be the first");
+    assert_eq!(
+        delivered_texts(&mut b),
+        ["4", "5", "6"],
+        "delivery starts at the message marked first"
+    );
 }
 
 #[test]
-fn the_beginning_is_the_lowest_message_that_is_not_acknowledged() {
+fn first_seqno_is_the_oldest_unacknowledged() {
     let mut a = group(&[1, 2]).remove(0);
     for n in 1..=5 {
         a.send(text(2, &n.to_string()), None);
@@ -52,28 +56,28 @@ fn the_beginning_is_the_lowest_message_that_is_not_acknowledged() {
 }
 
 #[test]
-fn a_newer_connection_replaces_the_known_one_and_an_older_one_is_ignored() {
+fn only_a_newer_connection_replaces_the_current_one() {
     let mut b = group(&[1, 2]).remove(1);
     b.arrive(1, data(text(2, "old"), 1, i16::MAX, true));
     b.arrive(1, data(text(2, "new"), 1, 0, true));
     b.arrive(1, data(text(2, "late"), 1, i16::MAX, true));
     b.arrive(1, data(text(2, "later"), 2, i16::MAX, false));
-    assert_eq!(heard(&mut b), ["old", "new"]);
+    assert_eq!(delivered_texts(&mut b), ["old", "new"]);
     assert_eq!(b.stack.dropped(DropReason::Stale), 2);
-    assert!(b.sent().is_empty(), "nobody is asked for the beginning of the past");
+    assert!(b.sent().is_empty(), "no SEND_FIRST_SEQNO for an old connection");
 }
 
 #[test]
-fn an_older_connection_number_counts_once_the_known_one_has_rested() {
+fn older_connection_id_replaces_an_idle_connection() {
     let mut b = group(&[1, 2]).remove(1);
     b.arrive(1, data(text(2, "a"), 1, 9, true));
     b.run(Duration::from_secs(11));
     b.arrive(1, data(text(2, "b"), 1, 0, true));
-    assert_eq!(heard(&mut b), ["a", "b"]);
+    assert_eq!(delivered_texts(&mut b), ["a", "b"]);
 }
 
 #[test]
-fn two_connections_in_one_batch_are_told_apart() {
+fn two_connections_in_one_batch_are_distinguished() {
     let mut b = group(&[1, 2]).remove(1);
     b.arrive_all(
         1,
@@ -84,17 +88,17 @@ fn two_connections_in_one_batch_are_told_apart() {
             data(text(2, "4"), 2, 1, false),
         ],
     );
-    assert_eq!(heard(&mut b), ["1", "2", "3", "4"]);
+    assert_eq!(delivered_texts(&mut b), ["1", "2", "3", "4"]);
 }
 
 #[test]
-fn an_idle_connection_is_closed_at_both_ends_and_a_new_one_starts_from_one() {
+fn idle_connection_closes_and_reopens_at_seqno_one() {
     let mut g = group(&[1, 2]);
     g[0].send(text(2, "x"), None);
     pass_time(&mut g, Duration::from_secs(300), |_, _, _| false);
     assert_eq!(gauge(&g[0], "num_send_connections"), 0);
     assert_eq!(gauge(&g[1], "num_receive_connections"), 0);
-    assert!(g.iter().all(|m| m.stack.poll_deadline().is_none()), "and no timer runs");
+    assert!(g.iter().all(|m| m.stack.poll_deadline().is_none()), "no timer is armed");
     assert_eq!(conn_of_next(&mut g[0], 2), 1);
     g[0].send(text(2, "y"), None);
     let all = g[0].sent();
@@ -118,7 +122,7 @@ fn a_close_of_another_connection_is_ignored() {
 }
 
 #[test]
-fn messages_to_a_member_that_left_are_given_up() {
+fn messages_to_a_departed_member_are_abandoned() {
     let mut a = group(&[1, 2]).remove(0);
     a.send(text(2, "x"), None);
     a.install(view(2, &[1]));
@@ -129,7 +133,7 @@ fn messages_to_a_member_that_left_are_given_up() {
 }
 
 #[test]
-fn a_member_that_left_is_not_asked_for_ever_for_what_is_missing() {
+fn requests_to_a_departed_member_stop_after_grace() {
     let mut b = group(&[1, 2]).remove(1);
     b.arrive(1, data(text(2, "1"), 1, 3, true));
     b.arrive(1, data(text(2, "3"), 3, 3, false));
@@ -156,12 +160,12 @@ fn a_connection_that_is_closing_is_reopened_by_traffic() {
     g[1].install(view(2, &[2]));
     g[0].send(text(2, "2"), None);
     pass_time(&mut g, ROUND * 2, |_, _, _| false);
-    assert_eq!(heard(&mut g[1]), ["1", "2"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["1", "2"]);
     assert_eq!(gauge(&g[0], "num_unacked_messages"), 0);
 }
 
 #[test]
-fn everything_kept_per_peer_is_gone_when_the_peers_are() {
+fn per_peer_state_is_released_after_peers_leave() {
     let mut a = group(&[1]).remove(0);
     for n in 2..400 {
         a.arrive(n, data(text(1, "hello"), 1, 0, true));
@@ -171,11 +175,11 @@ fn everything_kept_per_peer_is_gone_when_the_peers_are() {
     a.run(Duration::from_secs(400));
     let tables = ["num_send_connections", "num_receive_connections", "num_unacked_messages"];
     assert!(tables.iter().all(|t| gauge(&a, t) == 0));
-    assert!(a.stack.poll_deadline().is_none(), "nothing waits aside either");
+    assert!(a.stack.poll_deadline().is_none(), "no early messages remain");
 }
 
 #[test]
-fn acknowledgements_of_strangers_and_other_connections_are_ignored() {
+fn acks_for_unknown_connections_are_ignored() {
     let mut a = group(&[1, 2]).remove(0);
     a.send(text(2, "x"), None);
     let ack = |conn_id| {
@@ -185,11 +189,11 @@ fn acknowledgements_of_strangers_and_other_connections_are_ignored() {
     a.arrive(2, ack(7));
     a.arrive(9, ack(0));
     assert_eq!(gauge(&a, "num_unacked_messages"), 1);
-    assert_eq!(gauge(&a, "num_send_connections"), 1, "and create nothing");
+    assert_eq!(gauge(&a, "num_send_connections"), 1, "no connection is created");
 }
 
 #[test]
-fn an_endpoint_that_restarts_uses_new_connection_numbers() {
+fn restarted_member_uses_new_connection_ids() {
     let mut g = group(&[1, 2]);
     for generation in 0..4 {
         if generation > 0 {
@@ -204,12 +208,12 @@ fn an_endpoint_that_restarts_uses_new_connection_numbers() {
         }
         exchange(&mut g, |_, _, _| false);
         let expected: Vec<String> = (1..=10).map(|n| n.to_string()).collect();
-        assert_eq!(heard(&mut g[1]), expected, "generation {generation}");
+        assert_eq!(delivered_texts(&mut g[1]), expected, "generation {generation}");
     }
 }
 
 #[test]
-fn what_was_received_is_acknowledged_before_the_layer_stops() {
+fn stop_acknowledges_received_messages() {
     let mut g = group(&[1, 2]);
     g[0].send(text(2, "x"), None);
     exchange(&mut g, |_, _, _| false);

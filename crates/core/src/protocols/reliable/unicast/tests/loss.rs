@@ -1,5 +1,5 @@
-//! R01, R05: first, last and middle messages, acknowledgements and requests are lost; all is
-//! repaired and then the wire is quiet.
+//! R01, R05: recovery from the loss of first, middle and last messages, acknowledgements and
+//! requests, after which traffic stops.
 
 use super::*;
 
@@ -18,15 +18,15 @@ fn a_lost_last_message_is_repaired_within_two_rounds() {
     let mut g = group(&[1, 2]);
     send(&mut g, 5);
     pass_time(&mut g, ROUND * 2, lose_first(1, |m| number(m) == Some(5)));
-    assert_eq!(heard(&mut g[1]), numbers(5));
+    assert_eq!(delivered_texts(&mut g[1]), numbers(5));
 }
 
 #[test]
-fn a_lost_first_message_is_asked_for() {
+fn lost_first_message_is_requested() {
     let mut g = group(&[1, 2]);
     send(&mut g, 5);
     pass_time(&mut g, MS, lose_first(1, |m| number(m) == Some(1)));
-    assert_eq!(heard(&mut g[1]), numbers(5));
+    assert_eq!(delivered_texts(&mut g[1]), numbers(5));
 }
 
 #[test]
@@ -34,15 +34,15 @@ fn the_only_message_is_repeated_if_it_is_lost() {
     let mut g = group(&[1, 2]);
     send(&mut g, 1);
     pass_time(&mut g, ROUND * 2, lose_first(1, |m| number(m).is_some()));
-    assert_eq!(heard(&mut g[1]), numbers(1));
+    assert_eq!(delivered_texts(&mut g[1]), numbers(1));
 }
 
 #[test]
-fn lost_acknowledgements_are_repeated_and_then_the_wire_is_quiet() {
+fn lost_acks_are_repeated_and_then_traffic_stops() {
     let mut g = group(&[1, 2]);
     send(&mut g, 5);
     pass_time(&mut g, ROUND * 12, lose_first(3, is_ack));
-    assert_eq!(heard(&mut g[1]), numbers(5));
+    assert_eq!(delivered_texts(&mut g[1]), numbers(5));
     assert_eq!(gauge(&g[0], "num_unacked_messages"), 0);
     assert_eq!(traffic(&mut g, ROUND * 10), 0);
 }
@@ -59,15 +59,15 @@ fn without_loss_nothing_is_sent_twice() {
 }
 
 #[test]
-fn a_gap_is_asked_for_early_and_again_in_the_rounds() {
+fn gap_is_requested_early_and_again_in_rounds() {
     let mut g = group(&[1, 2]);
     send(&mut g, 3);
     let mut lost = lose_first(2, |m| number(m) == Some(2));
     pass_time(&mut g, MS * 10, &mut lost);
-    assert_eq!(heard(&mut g[1]), ["1"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["1"]);
     assert_eq!(gauge(&g[1], "xmit_reqs_sent"), 1);
     pass_time(&mut g, ROUND * 2, &mut lost);
-    assert_eq!(heard(&mut g[1]), ["2", "3"]);
+    assert_eq!(delivered_texts(&mut g[1]), ["2", "3"]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_big_burst_of_gaps_is_repaired_with_bounded_packets() {
         largest = largest.max(m.listed_len(None));
         number(m).is_some_and(|n| to_lose.remove(&n))
     });
-    assert_eq!(heard(&mut g[1]), numbers(20_000));
+    assert_eq!(delivered_texts(&mut g[1]), numbers(20_000));
     assert!(largest <= 1300, "{largest}");
     assert!(gauge(&g[1], "xmit_reqs_sent") <= 10);
 }
@@ -116,7 +116,7 @@ fn late_acknowledgements_are_ignored() {
 }
 
 #[test]
-fn a_request_sends_the_originals_unchanged() {
+fn retransmissions_keep_their_original_headers() {
     let mut g = group(&[1, 2]);
     send(&mut g, 3);
     let first = g[0].sent();
@@ -125,7 +125,7 @@ fn a_request_sends_the_originals_unchanged() {
     let ask =
         super::super::super::retransmit::request(id(1).into(), ProtId::UNICAST3, header, list);
     g[0].arrive(2, ask);
-    let again = g[0].sent();
-    assert_eq!(again.iter().map(number).collect::<Vec<_>>(), [Some(1), Some(3)]);
-    assert_eq!(again[0].headers, first[0].headers);
+    let resent = g[0].sent();
+    assert_eq!(resent.iter().map(number).collect::<Vec<_>>(), [Some(1), Some(3)]);
+    assert_eq!(resent[0].headers, first[0].headers);
 }

@@ -1,4 +1,4 @@
-//! Reliable unicast between small stacks.
+//! Tests of reliable unicast between minimal stacks.
 
 use super::*;
 use crate::testing::solo::{Solo, exchange, id, pass_time, view};
@@ -14,8 +14,8 @@ mod order;
 const MS: Duration = Duration::from_millis(1);
 const ROUND: Duration = Duration::from_millis(500);
 
-/// A member that is in no view.
-fn stranger(me: u64) -> Solo {
+/// Returns a stack that has not installed a view.
+fn non_member(me: u64) -> Solo {
     let layer = ReliableUnicast::new(Unicast3Config::default());
     Solo::new(me, [Box::new(layer) as Box<dyn Protocol>].into())
 }
@@ -23,7 +23,7 @@ fn stranger(me: u64) -> Solo {
 fn group(all: &[u64]) -> Vec<Solo> {
     let v = view(1, all);
     let member = |m: &u64| {
-        let mut s = stranger(*m);
+        let mut s = non_member(*m);
         s.install(Arc::clone(&v));
         s
     };
@@ -39,7 +39,7 @@ fn data(m: wire::Message, seqno: i64, conn_id: i16, first: bool) -> wire::Messag
     m.with_header(ProtId::UNICAST3, Header::Unicast(header))
 }
 
-fn heard(s: &mut Solo) -> Vec<String> {
+fn delivered_texts(s: &mut Solo) -> Vec<String> {
     s.delivered().into_iter().map(|(_, b)| String::from_utf8_lossy(&b).into_owned()).collect()
 }
 
@@ -71,19 +71,19 @@ fn gauge(s: &Solo, name: &str) -> u64 {
     found.expect("the gauge exists")
 }
 
-/// Loses the first `n` messages for which `what` holds.
+/// Returns a filter that drops the first `n` messages that match `predicate`.
 fn lose_first(
     mut n: u32,
-    what: impl Fn(&wire::Message) -> bool,
+    predicate: impl Fn(&wire::Message) -> bool,
 ) -> impl FnMut(Uuid, Uuid, &wire::Message) -> bool {
     move |_, _, m| {
-        let lost = n > 0 && what(m);
+        let lost = n > 0 && predicate(m);
         n -= u32::from(lost);
         lost
     }
 }
 
-/// How many messages travel in the next `d`.
+/// Advances time by `d` and returns the number of messages exchanged.
 fn traffic(g: &mut [Solo], d: Duration) -> u32 {
     let mut seen = 0;
     pass_time(g, d, |_, _, _| {
@@ -93,7 +93,7 @@ fn traffic(g: &mut [Solo], d: Duration) -> u32 {
     seen
 }
 
-/// The connection of the first message that `s` sends to `to` now.
+/// Sends a message from `s` to `to` and returns its connection id.
 fn conn_of_next(s: &mut Solo, to: u64) -> i16 {
     s.sent();
     s.send(text(to, "?"), None);

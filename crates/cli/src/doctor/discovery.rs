@@ -1,0 +1,194 @@
+//! Discovery without joining: builds discovery requests and records the traffic that is received.
+//!
+//! The request is the same as that of a joining member, so members do not log errors for it. Its
+//! UUID sorts after all others, so it is never elected coordinator.
+
+use bytes::Bytes;
+use rgroups_wire::error::DecodeErrorKind;
+use rgroups_wire::header::{PingHeader, PingKind, Rtt, TpHeader};
+use rgroups_wire::{
+    Address, Body, Encode, Flags, Frame, FrameBody, Header, IpAddress, Message, PingData, ProtId,
+    Reader, Uuid, Version,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+/// The identity on whose behalf discovery requests are sent.
+#[derive(Clone, Debug)]
+pub(crate) struct Requester {
+    pub(crate) identity: Uuid,
+    pub(crate) physical: SocketAddr,
+    pub(crate) cluster: String,
+    pub(crate) protocol: ProtId,
+}
+
+impl Requester {
+    /// Creates an identity whose UUID has the highest possible upper half and a random lower half.
+    pub(crate) fn new(physical: SocketAddr, cluster: &str, protocol: ProtId) -> Self {
+        use std::hash::{BuildHasher, Hasher, RandomState};
+        // The standard library's random hash keys are sufficient to avoid collisions.
+        let random = RandomState::new().build_hasher().finish();
+        let identity = Uuid::new(i64::MAX as u64, random);
+        Self { identity, physical, cluster: cluster.to_owned(), protocol }
+    }
+
+    /// Encodes a discovery request: a unicast to `to`, or a multicast if `to` is `None`.
+    pub(crate) fn request(&self, to: Option<SocketAddr>) -> Bytes {
+        let header = PingHeader {
+            kind: PingKind::Request,
+            cluster: Some(self.cluster.clone()),
+            initial: false,
+        };
+        let data = PingData {
+            sender: Some(Address::Uuid(self.identity)),
+            server: false,
+            coordinator: false,
+            name: Some("rgroups doctor".into()),
+            physical: Some(IpAddress::from(self.physical)),
+            wanted: None,
+        };
+        let mut payload = Vec::new();
+        PingData::encode_list(&[data], &mut payload);
+        let message = Message {
+            dest: to.map(|to| Address::Ip(IpAddress::from(to))),
+            src: Some(Address::Uuid(self.identity)),
+            flags: Flags::OOB | Flags::DONT_BUNDLE,
+            body: Body::bytes(payload),
+            ..Message::default()
+        };
+        let cluster = Some(Bytes::copy_from_slice(self.cluster.as_bytes()));
+        let message = message
+            .with_header(self.protocol, Header::Ping(header))
+            .with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt: Rtt::None }));
+        let body = FrameBody::Single(message);
+        Frame { version: Version::CURRENT, multicast: to.is_none(), body }.to_bytes()
+    }
+}
+
+/// A member that responded to discovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) name: String,
+    pub(crate) physical: Option<SocketAddr>,
+    pub(crate) coordinator: bool,
+    pub(crate) version: Version,
+    pub(crate) rgroups: bool,
+}
+
+/// A summary of the received traffic.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    /// The members of the requested cluster, by UUID.
+    pub(crate) peers: BTreeMap<String, Peer>,
+    /// Traffic by cluster name.
+    pub(crate) clusters: BTreeMap<String, Traffic>,
+    /// Traffic from incompatible versions, by version.
+    pub(crate) foreign_versions: BTreeMap<u16, Traffic>,
+    /// Datagrams that are not JGroups packets.
+    pub(crate) garbage: Traffic,
+}
+
+/// The number and sources of the packets in one category.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Traffic {
+    pub(crate) packets: u64,
+    pub(crate) from: BTreeSet<SocketAddr>,
+}
+
+/// Maximum number of recorded senders per category; also limits recorded clusters and peers.
+const MAX_SENDERS: usize = 64;
+
+impl Traffic {
+    fn note(&mut self, from: SocketAddr) {
+        self.packets += 1;
+        if self.from.len() < MAX_SENDERS {
+            self.from.insert(from);
+        }
+    }
+
+    fn join(&mut self, other: &Traffic) {
+        self.packets += other.packets;
+        self.from.extend(other.from.iter());
+    }
+}
+
+impl Observed {
+    /// Records a packet. Returns `false` if it is a loopback of the doctor's own request.
+    pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, own: Uuid) -> bool {
+        let flags = bytes.get(2).copied();
+        let frame = match Frame::decode(bytes) {
+            Ok(frame) => frame,
+            Err(e) => {
+                match e.kind {
+                    DecodeErrorKind::Version(v) if plausible(v, flags) => {
+                        self.foreign_versions.entry(v).or_default().note(from);
+                    }
+                    _ => self.garbage.note(from),
+                }
+                return true;
+            }
+        };
+        for m in frame.messages() {
+            if m.src.as_ref().and_then(Address::uuid) == Some(own) {
+                return false;
+            }
+            let listed = match &frame.body {
+                FrameBody::List { cluster, .. } => cluster.clone(),
+                FrameBody::Single(_) => None,
+            };
+            let cluster = match m.headers.get(ProtId::TP) {
+                Some(Header::Tp(h)) => h.cluster.clone().or(listed),
+                _ => listed,
+            };
+            if let Some(name) = cluster
+                && self.clusters.len() < MAX_SENDERS
+            {
+                let name = String::from_utf8_lossy(&name).into_owned();
+                self.clusters.entry(name).or_default().note(from);
+            }
+            self.record_peers(m, frame.version);
+        }
+        true
+    }
+
+    /// Merges in the traffic observed on another connection.
+    pub(crate) fn join(&mut self, other: Observed) {
+        self.peers.extend(other.peers);
+        for (name, traffic) in other.clusters {
+            self.clusters.entry(name).or_default().join(&traffic);
+        }
+        for (version, traffic) in other.foreign_versions {
+            self.foreign_versions.entry(version).or_default().join(&traffic);
+        }
+        self.garbage.join(&other.garbage);
+    }
+
+    /// Records the members listed in `m`, if it is a discovery response.
+    fn record_peers(&mut self, m: &Message, version: Version) {
+        let is_response = m
+            .headers
+            .iter()
+            .any(|(_, h)| matches!(h, Header::Ping(PingHeader { kind: PingKind::Response, .. })));
+        let Some(bytes) = m.body.as_bytes().filter(|_| is_response) else { return };
+        let Ok(list) = PingData::decode_list(&mut Reader::new(bytes.clone())) else { return };
+        for d in list {
+            let Some(uuid) = d.sender.as_ref().and_then(Address::uuid) else { continue };
+            let peer = Peer {
+                name: d.name.unwrap_or_else(|| uuid.to_string()),
+                physical: d.physical.and_then(|p| p.socket_addr()),
+                coordinator: d.coordinator,
+                version,
+                rgroups: rgroups::Address::from(uuid).is_rgroups(),
+            };
+            if self.peers.len() < MAX_SENDERS {
+                self.peers.insert(format!("{:016x}{:016x}", uuid.msb, uuid.lsb), peer);
+            }
+        }
+    }
+}
+
+/// Returns whether the version and flags could belong to a past or future JGroups release, as
+/// opposed to unrelated traffic.
+fn plausible(version: u16, flags: Option<u8>) -> bool {
+    (2..=9).contains(&(version >> 11)) && flags.is_some_and(|f| f < 4)
+}

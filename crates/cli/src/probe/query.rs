@@ -1,0 +1,167 @@
+//! Sends diagnostics requests, by multicast on all interfaces or over TCP to a range of ports.
+
+use super::response::Response;
+use crate::failure::Failure;
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
+
+/// Maximum size of a response in bytes; longer ones are truncated.
+const MAX_RESPONSE: usize = 4 << 20;
+/// Maximum number of hosts to query when following the addresses that members report.
+const MAX_HOSTS: usize = 256;
+
+/// A diagnostics request and its limits.
+#[derive(Clone, Debug)]
+pub(crate) struct Query {
+    pub(crate) request: Vec<u8>,
+    /// The `member-addrs` request, which is sent first over TCP.
+    pub(crate) members: Vec<u8>,
+    pub(crate) timeout: Duration,
+    pub(crate) port_range: u16,
+}
+
+impl Query {
+    /// Multicasts the request on every interface, or only on `bind`, and collects responses until
+    /// the timeout.
+    pub(crate) fn over_udp(
+        &self,
+        groups: &[SocketAddr],
+        bind: Option<Ipv4Addr>,
+    ) -> Result<Vec<Response>, Failure> {
+        let interfaces = match bind {
+            Some(ip) => vec![ip],
+            None => interfaces(),
+        };
+        let (tx, rx) = channel();
+        let mut last_error = Failure::run("no interface with an IPv4 address");
+        let mut sent = 0;
+        for (ip, group) in interfaces.iter().flat_map(|i| groups.iter().map(move |g| (i, g))) {
+            match self.send(*ip, *group) {
+                Ok(socket) => {
+                    sent += 1;
+                    let (tx, timeout) = (tx.clone(), self.timeout);
+                    std::thread::spawn(move || {
+                        collect(&socket, timeout, |response| tx.send(response).is_ok());
+                    });
+                }
+                Err(e) => last_error = Failure::run(format!("cannot query {group} from {ip}: {e}")),
+            }
+        }
+        drop(tx);
+        match sent {
+            0 => Err(last_error),
+            _ => Ok(distinct(rx.iter())),
+        }
+    }
+
+    fn send(&self, from: Ipv4Addr, to: SocketAddr) -> std::io::Result<UdpSocket> {
+        let socket = UdpSocket::bind((from, 0))?;
+        if to.ip().is_multicast() {
+            let s = socket2::SockRef::from(&socket);
+            s.set_multicast_if_v4(&from)?;
+            s.set_multicast_ttl_v4(32)?;
+        }
+        socket.send_to(&self.request, to)?;
+        Ok(socket)
+    }
+
+    /// Queries every port of the range on `hosts`, and on the hosts that their members report.
+    pub(crate) fn over_tcp(&self, hosts: Vec<SocketAddr>) -> Vec<Response> {
+        let mut known: BTreeSet<SocketAddr> = hosts.iter().copied().collect();
+        let mut round = hosts;
+        let mut responses = Vec::new();
+        while !round.is_empty() {
+            let found = self.query_all(&round);
+            let mut next = BTreeSet::new();
+            for (port, members, response) in found {
+                for m in members {
+                    next.insert(SocketAddr::new(m.ip(), port));
+                }
+                responses.extend(response);
+            }
+            round =
+                next.into_iter().filter(|h| known.len() < MAX_HOSTS && known.insert(*h)).collect();
+        }
+        distinct(responses.into_iter())
+    }
+
+    /// Returns, for each listening member, the first port of its host's range, the member addresses
+    /// it reports, and its response.
+    fn query_all(&self, hosts: &[SocketAddr]) -> Vec<(u16, Vec<SocketAddr>, Option<Response>)> {
+        let (tx, rx) = channel();
+        for host in hosts {
+            for port in host.port()..=host.port().saturating_add(self.port_range) {
+                let (to, first) = (SocketAddr::new(host.ip(), port), host.port());
+                let (tx, query) = (tx.clone(), self.clone());
+                std::thread::spawn(move || {
+                    let Some(named) = query.query_one(to, &query.members) else { return };
+                    let response = query.query_one(to, &query.request);
+                    // The receiver is dropped early only if the program is exiting.
+                    let _ = tx.send((first, named.member_addresses(), response));
+                });
+            }
+        }
+        drop(tx);
+        rx.iter().collect()
+    }
+
+    fn query_one(&self, to: SocketAddr, request: &[u8]) -> Option<Response> {
+        let mut stream = TcpStream::connect_timeout(&to, self.timeout).ok()?;
+        stream.set_read_timeout(Some(self.timeout)).ok()?;
+        stream.set_write_timeout(Some(self.timeout)).ok()?;
+        let mut line = request.to_vec();
+        line.push(b'\n');
+        stream.write_all(&line).ok()?;
+        let mut bytes = Vec::new();
+        // Keep whatever arrived before a timeout.
+        let _ = (&mut stream).take(MAX_RESPONSE as u64).read_to_end(&mut bytes);
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        (!text.is_empty()).then_some(Response { from: to, text })
+    }
+}
+
+fn collect(socket: &UdpSocket, timeout: Duration, mut each: impl FnMut(Response) -> bool) {
+    let end = Instant::now() + timeout;
+    let mut buffer = vec![0; 70_000];
+    loop {
+        let left = end.saturating_duration_since(Instant::now());
+        if left.is_zero() || socket.set_read_timeout(Some(left)).is_err() {
+            return;
+        }
+        if let Ok((n, from)) = socket.recv_from(&mut buffer) {
+            let text = String::from_utf8_lossy(&buffer[..n]).into_owned();
+            if !each(Response { from, text }) {
+                return;
+            }
+        }
+    }
+}
+
+/// Keeps one response per member, sorted by name and address.
+fn distinct(responses: impl Iterator<Item = Response>) -> Vec<Response> {
+    let mut all: Vec<Response> = Vec::new();
+    for a in responses {
+        if !all.iter().any(|b| a.identity() == b.identity()) {
+            all.push(a);
+        }
+    }
+    all.sort_by(|a, b| a.identity().cmp(&b.identity()));
+    all
+}
+
+fn interfaces() -> Vec<Ipv4Addr> {
+    let all = if_addrs::get_if_addrs().unwrap_or_default();
+    let mut all: Vec<Ipv4Addr> = all
+        .iter()
+        .filter_map(|i| match i.ip() {
+            IpAddr::V4(ip) => Some(ip),
+            IpAddr::V6(_) => None,
+        })
+        .collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}

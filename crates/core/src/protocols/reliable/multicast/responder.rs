@@ -1,0 +1,147 @@
+//! Retransmits multicasts on request, both this member's own and those it retains for other
+//! senders.
+//!
+//! If a multicast is a single packet, the first request for a message is answered by multicasting
+//! it unchanged. This also reaches other members that miss it, so their requests in the next few
+//! milliseconds are ignored. A member that repeats its request has missed the multicast and gets a
+//! unicast.
+
+use super::super::retransmit;
+use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
+use super::ReliableMulticast;
+use crate::types::capabilities;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{Header, Hints, ProtId};
+use crate::{Cx, Dir, DropReason, Duration, Message, StabilityEvent, Time, Uuid, wire};
+use alloc::collections::BTreeMap;
+
+/// How long a multicast retransmission also satisfies the requests of other members.
+const IN_FLIGHT: Duration = Duration::from_millis(10);
+/// Maximum number of remembered retransmissions.
+const MAX_REMEMBERED: usize = 8192;
+
+/// The time and requester of the last multicast retransmission, by sequence number.
+#[derive(Debug, Default)]
+pub(super) struct Resent(BTreeMap<i64, (Time, Uuid)>);
+
+enum ResendMode {
+    Multicast,
+    Unicast,
+    InFlight,
+}
+
+impl Resent {
+    fn mode(&mut self, seqno: i64, requester: Uuid, now: Time, interval: Duration) -> ResendMode {
+        if let Some((at, last_requester)) = self.0.get(&seqno) {
+            let ago = now.since(*at);
+            if ago <= IN_FLIGHT && *last_requester != requester {
+                return ResendMode::InFlight;
+            }
+            if ago <= interval * 2 {
+                return ResendMode::Unicast;
+            }
+        }
+        if self.0.len() >= MAX_REMEMBERED {
+            self.0.pop_first();
+        }
+        self.0.insert(seqno, (now, requester));
+        ResendMode::Multicast
+    }
+
+    /// Forgets the entries up to `seqno`, whose messages have been purged.
+    pub(super) fn forget_upto(&mut self, seqno: i64) {
+        while self.0.first_key_value().is_some_and(|(n, _)| *n <= seqno) {
+            self.0.pop_first();
+        }
+    }
+}
+
+impl ReliableMulticast {
+    /// Handles a request from `requester` to retransmit messages of `of`.
+    pub(super) fn handle_xmit_request(
+        &mut self,
+        requester: Uuid,
+        of: Option<Uuid>,
+        m: &Message,
+        cx: &mut Cx<'_>,
+    ) {
+        self.requests.requests_received += 1;
+        if !self.senders.contains_key(&requester) {
+            return cx.drop_from_peer(DropReason::NotAMember, Some(requester));
+        }
+        let (Some(of), Some(list)) = (of, retransmit::requested(m)) else {
+            return cx.drop_from_peer(DropReason::Malformed, Some(requester));
+        };
+        if self.budget.is_duplicate(requester, of, list, cx.now) {
+            return cx.drop_from_peer(DropReason::Duplicate, Some(requester));
+        }
+        let own = of == cx.local();
+        let window = match self.senders.get(&of) {
+            _ if own => &self.own.window,
+            Some(s) => &s.window,
+            None => match self.repair.window(of) {
+                Some(window) => window,
+                None => return cx.drop_from_peer(DropReason::Stale, Some(requester)),
+            },
+        };
+        let to_all = self.settings.use_mcast_xmit && own && self.senders.len() > 1;
+        let mut bytes = 0;
+        let mut purged = false;
+        for seqno in list.iter().take(MAX_RESENT) {
+            let Some(kept) = window.get(seqno) else {
+                self.counters.not_found += 1;
+                purged |= seqno.wrapping_sub(window.low()) <= 0;
+                continue;
+            };
+            if !self.budget.admits(kept.length(), cx.now) {
+                return;
+            }
+            let mode = if to_all {
+                self.resent.mode(seqno, requester, cx.now, self.settings.xmit_interval)
+            } else {
+                ResendMode::Unicast
+            };
+            let (to, copy) = match mode {
+                ResendMode::InFlight => continue,
+                ResendMode::Multicast => (None, retransmission(kept, of)),
+                ResendMode::Unicast => {
+                    self.counters.xmit_rsps_sent += 1;
+                    (Some(requester), xmit_response(kept, of, seqno, requester, self.settings.id))
+                }
+            };
+            bytes += copy.length();
+            self.requests.resend(to, of, seqno, copy, cx);
+            if bytes > MAX_RESENT_BYTES {
+                break;
+            }
+        }
+        if purged {
+            cx.raise(Dir::Up, StabilityEvent::PurgedRequested(requester));
+            if own && self.acks.is_some() && capabilities::is_rgroups(requester) {
+                self.report_purged(requester, self.own.window.low(), cx);
+            }
+        }
+    }
+}
+
+/// Prepares a retained message of `of` for retransmission by multicast.
+fn retransmission(kept: wire::Message, of: Uuid) -> Message {
+    let mut copy = Message::from(kept);
+    copy.src = Some(of.into());
+    copy.hints = Hints::DONT_LOOPBACK;
+    copy
+}
+
+/// Prepares a retained message of `of` for retransmission by unicast.
+pub(super) fn xmit_response(
+    kept: wire::Message,
+    of: Uuid,
+    seqno: i64,
+    to: Uuid,
+    id: ProtId,
+) -> Message {
+    let mut copy = retransmission(kept, of);
+    copy.dest = Some(to.into());
+    copy.headers.put(id, Header::NakAck(NakAckHeader::XmitRsp(seqno)));
+    copy
+}

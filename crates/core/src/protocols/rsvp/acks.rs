@@ -1,0 +1,270 @@
+//! The receive side of RSVP: decides when a synchronous message is acknowledged (decision 020).
+//!
+//! - *Received* is reported by the reliable layers ([`AckEvent::SyncArrived`]), because the message
+//!   may wait in a window behind a gap.
+//! - *Contiguous* holds for a regular message when it reaches this layer. An out-of-band message
+//!   waits until the window has advanced past it.
+//! - *Delivered* holds when the application has consumed the message and all earlier ones (see
+//!   [`consumption`](super::consumption)). If that takes long, the sender is notified that the message has
+//!   arrived, so that it does not retransmit it.
+
+use super::consumption::{ConsumptionTracker, Source};
+use super::coverage::Coverage;
+use super::flush_payload::FlushPayload;
+use super::{ARRIVAL_NOTICE, ID_MASK, Rsvp, level_of, with_level};
+use crate::types::batch::Marks;
+use crate::types::capabilities;
+use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::{Body, Flags, Header, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View, wire,
+};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// Maximum number of acknowledgements remembered until their message reaches this layer. Beyond it,
+/// a message is acknowledged twice.
+const MAX_EARLY: usize = 65_536;
+
+/// The acknowledgements that this member has yet to send.
+#[derive(Debug, Default)]
+pub(super) struct PendingAcks {
+    pub(super) tracker: ConsumptionTracker,
+    /// Messages that were acknowledged while still in a window.
+    early: BTreeSet<(Uuid, i16)>,
+    /// Out-of-band messages that wait for earlier messages.
+    ahead: Vec<Ahead>,
+    /// Sources with a consumed message whose acknowledgement is due unless an earlier message is
+    /// missing.
+    stalled: BTreeSet<Source>,
+    /// Members to which a failure was reported. That response and later ones are sent in order, so
+    /// that none overtakes it.
+    failure_reported_to: BTreeSet<Uuid>,
+    pub(super) sent: u64,
+    /// The number of acknowledgements for messages that the application failed to handle.
+    failures: u64,
+}
+
+#[derive(Debug)]
+struct Ahead {
+    source: Source,
+    coverage: Coverage,
+    id: i16,
+}
+
+impl PendingAcks {
+    pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
+        out("acks_sent", self.sent);
+        out("callbacks_failed", self.failures);
+        out("acks_delayed", (self.ahead.len() + self.stalled.len()) as u64);
+    }
+
+    /// Returns whether the message `id` of `source` has arrived and is yet to be acknowledged.
+    pub(super) fn owes(&self, source: Source, id: i16) -> bool {
+        self.ahead.iter().any(|a| a.source == source && a.id == id) || self.tracker.owes(source, id)
+    }
+
+    /// Returns whether no acknowledgement waits for a missing message.
+    fn is_in_order(&self) -> bool {
+        self.ahead.is_empty() && self.stalled.is_empty()
+    }
+}
+
+fn response(to: Uuid, id: i16) -> wire::Message {
+    let header = RsvpHeader { kind: RsvpKind::Response, id };
+    wire::Message::unicast(to, Body::Empty)
+        .into_control()
+        .with_flags(Flags::RSVP | Flags::OOB)
+        .with_header(ProtId::RSVP, Header::Rsvp(header))
+}
+
+impl Rsvp {
+    /// Tracks incoming application messages, and handles and removes RSVP's own messages.
+    pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        let (src, oob) = (batch.src, batch.oob);
+        let source = (src, batch.multicast);
+        if !batch.marks().meets(Marks::of(ProtId::RSVP)) {
+            return self.acks.tracker.enter_all(source, batch.messages_mut(), &self.streams);
+        }
+        batch.retain(|m| {
+            let Some(Header::Rsvp(h)) = m.headers.get(ProtId::RSVP) else {
+                self.acks.tracker.enter(source, m, &self.streams);
+                return true;
+            };
+            let h = *h;
+            match h.kind {
+                RsvpKind::Request => {
+                    self.acks.tracker.enter(source, m, &self.streams);
+                    self.handle_request(source, oob, h.id, m, cx);
+                }
+                RsvpKind::Response => self.acknowledged(src, h.id, cx),
+                RsvpKind::RequestOnly => {
+                    if let Some(payload) = FlushPayload::read(m) {
+                        self.flush_step(src, payload, cx);
+                    }
+                }
+            }
+            let keep = h.kind == RsvpKind::Request;
+            if !keep && m.receipt.pool != Pool::Exempt {
+                cx.mark_consumed(Consumed::one(src, m.receipt));
+            }
+            keep
+        });
+    }
+
+    /// Returns the level that `src` requested with this id.
+    fn requested_level(&self, src: Uuid, wire_id: i16, cx: &Cx<'_>) -> SyncLevel {
+        if src == cx.local() {
+            return self.level_of_own(wire_id);
+        }
+        match capabilities::is_rgroups(src) {
+            true => level_of(wire_id).unwrap_or(self.default_level()),
+            false => self.default_level(),
+        }
+    }
+
+    /// Acknowledges the request in `m`, or schedules its acknowledgement.
+    fn handle_request(
+        &mut self,
+        source: Source,
+        oob: bool,
+        wire_id: i16,
+        m: &mut Message,
+        cx: &mut Cx<'_>,
+    ) {
+        let src = source.0;
+        let coverage = self.streams.coverage_of(src, m);
+        match self.requested_level(src, wire_id, cx) {
+            SyncLevel::OnReceive => {
+                if !self.acks.early.remove(&(src, wire_id)) {
+                    self.acknowledge(src, wire_id, Disposition::Handled, cx);
+                }
+            }
+            SyncLevel::OnContiguous => {
+                if !oob && !coverage.spans_streams(m) {
+                    self.acknowledge(src, wire_id, Disposition::Handled, cx);
+                } else {
+                    self.acks.ahead.push(Ahead { source, coverage, id: wire_id });
+                }
+            }
+            SyncLevel::OnDeliver => {
+                m.receipt.rsvp = Some(RsvpTag { id: wire_id });
+                self.acks.tracker.owe(source, wire_id, m.receipt.place, coverage, cx.now);
+                if cx.armed(ARRIVAL_NOTICE).is_none() {
+                    cx.arm(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
+                }
+            }
+        }
+    }
+
+    /// Handles the arrival of a message of `from`, with all its fragments, in a receive window.
+    pub(super) fn arrived(&mut self, from: Uuid, wire_id: i16, cx: &mut Cx<'_>) {
+        let received = self.requested_level(from, wire_id, cx) == SyncLevel::OnReceive;
+        if !received || !cx.is_member(from) {
+            return;
+        }
+        self.acknowledge(from, wire_id, Disposition::Handled, cx);
+        if self.acks.early.len() < MAX_EARLY {
+            self.acks.early.insert((from, wire_id));
+        }
+    }
+
+    /// Records consumption by the application.
+    pub(super) fn consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+        let Some(source @ (_, multicast)) = self.acks.tracker.consumed(consumed) else { return };
+        if multicast {
+            self.flushes.note(consumed.disposition, cx.group().members());
+        }
+        if self.acks.tracker.may_be_due(source) {
+            self.acks.stalled.insert(source);
+        }
+    }
+
+    fn acknowledge_consumed(&mut self, source: Source, cx: &mut Cx<'_>) {
+        if !self.acks.tracker.may_be_due(source) {
+            return;
+        }
+        let due = self.acks.tracker.due(source, |c| self.streams.has_delivered(source, c, cx));
+        for owed in due {
+            self.acknowledge(source.0, owed.id, owed.disposition, cx);
+        }
+        match self.acks.tracker.may_be_due(source) {
+            true => self.acks.stalled.insert(source),
+            false => self.acks.stalled.remove(&source),
+        };
+    }
+
+    /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn.
+    pub(super) fn acknowledge_ready(&mut self, cx: &mut Cx<'_>) {
+        if self.acks.is_in_order() {
+            return;
+        }
+        let ahead = core::mem::take(&mut self.acks.ahead);
+        for a in ahead {
+            if self.streams.has_delivered(a.source, &a.coverage, cx) {
+                self.acknowledge(a.source.0, a.id, Disposition::Handled, cx);
+            } else {
+                self.acks.ahead.push(a);
+            }
+        }
+        for source in core::mem::take(&mut self.acks.stalled) {
+            self.acknowledge_consumed(source, cx);
+        }
+    }
+
+    fn acknowledge(&mut self, to: Uuid, wire_id: i16, disposition: Disposition, cx: &mut Cx<'_>) {
+        let failed = disposition == Disposition::Failed;
+        self.acks.failures += u64::from(failed);
+        let understands = to == cx.local() || capabilities::is_rgroups(to);
+        let response_id = match (disposition, understands) {
+            (Disposition::Handled, _) | (Disposition::NotReceiving, false) => wire_id,
+            (Disposition::NotReceiving, true) => {
+                with_level(wire_id as u16 & ID_MASK, SyncLevel::OnContiguous)
+            }
+            (Disposition::Failed, true) => super::without_level(wire_id),
+            // JGroups has no negative acknowledgement. Its send times out instead.
+            (Disposition::Failed, false) => return,
+        };
+        if to == cx.local() {
+            return self.acknowledged(to, response_id, cx);
+        }
+        if !cx.is_member(to) {
+            return;
+        }
+        self.acks.sent += 1;
+        let mut reply = response(to, response_id).with_flags(Flags::DONT_BUNDLE);
+        self.acks.failure_reported_to.extend(failed.then_some(to));
+        if self.acks.failure_reported_to.contains(&to) {
+            reply.flags -= Flags::OOB;
+        }
+        cx.send_down(reply);
+    }
+
+    /// Notifies the senders of long-unconsumed multicasts that they have arrived. Each notice is
+    /// sent once, early enough to prevent a retransmission. JGroups members get none, because they
+    /// would mistake it for the acknowledgement.
+    pub(super) fn send_arrival_notices(&mut self, cx: &mut Cx<'_>) {
+        let interval = self.config.resend_interval;
+        let now = cx.now;
+        let until = Time(now.0.saturating_sub((interval / 4).as_nanos() as u64));
+        for (to, id) in self.acks.tracker.take_unnotified(until) {
+            if to != cx.local() && cx.is_member(to) && capabilities::is_rgroups(to) {
+                let id = with_level(id as u16 & ID_MASK, SyncLevel::OnReceive);
+                cx.send_down(response(to, id));
+            }
+        }
+        if self.acks.tracker.has_unnotified() {
+            cx.arm(ARRIVAL_NOTICE, now + interval / 2);
+        }
+    }
+
+    /// Drops the pending acknowledgements to members that are not in the view.
+    pub(super) fn forget_leavers(&mut self, view: &View) {
+        let acks = &mut self.acks;
+        acks.tracker.retain(|m| view.contains(m));
+        acks.failure_reported_to.retain(|m| view.contains(*m));
+        acks.early.retain(|(m, _)| view.contains(*m));
+        acks.ahead.retain(|a| view.contains(a.source.0));
+        acks.stalled.retain(|(m, _)| view.contains(*m));
+    }
+}

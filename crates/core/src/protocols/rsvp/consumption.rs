@@ -1,0 +1,366 @@
+//! Tracks, per sender, the messages that were passed to the application and are not consumed yet.
+//!
+//! A synchronous message at the level "delivered" is acknowledged once it and all earlier messages
+//! are consumed, in whichever order the application consumes them.
+//!
+//! Messages are counted, not listed. Each synchronous message ends a segment of its sender's
+//! messages, and a segment is finished when it and all earlier segments are fully consumed. An
+//! out-of-band message that overtakes others also ends its segment, and messages that arrive later
+//! with a lower seqno are counted in that segment.
+
+use super::coverage::{Coverage, Streams};
+use crate::wire::Flags;
+use crate::{Consumed, Disposition, Message, Time, Uuid};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+/// A sender, and whether the stream is its multicasts or its unicasts. Each has its own seqnos.
+pub(super) type Source = (Uuid, bool);
+
+/// Maximum number of segments per source. At the limit the last segment stays open, which can only
+/// delay acknowledgements.
+const MAX_SEGMENTS: usize = 4096;
+
+/// A pending acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PendingAck {
+    pub(super) id: i16,
+    /// The disposition of the messages that it covers and no earlier acknowledgement did. Set when
+    /// it becomes due.
+    pub(super) disposition: Disposition,
+    since: Time,
+    /// Whether the sender was notified that the message has arrived and waits for the application.
+    notified: bool,
+}
+
+/// The segments of all sources.
+#[derive(Debug, Default)]
+pub(super) struct ConsumptionTracker {
+    of: BTreeMap<Source, VecDeque<Segment>>,
+    last_place: u32,
+}
+
+#[derive(Debug)]
+struct Segment {
+    /// The id by which receipts refer to the segment.
+    place: u32,
+    unconsumed: u64,
+    /// The worst disposition of its consumed messages.
+    disposition: Disposition,
+    owed: Vec<PendingAck>,
+    /// Whether the next message may be counted here regardless of its seqno.
+    open: bool,
+    /// The messages that are counted here if they arrive late. Includes the coverage of earlier
+    /// segments.
+    coverage: Coverage,
+    /// The highest positions of its messages.
+    latest: Coverage,
+    /// Whether it contains a message that overtook the one that ends it.
+    overtaken: bool,
+}
+
+impl Segment {
+    /// Returns whether the segment is closed and consumed, and has no pending acknowledgement. A
+    /// segment that a flush ended never has one.
+    fn is_finished(&self) -> bool {
+        !self.open && self.unconsumed == 0 && self.owed.is_empty()
+    }
+}
+
+/// Removes the leading finished segments. The next acknowledgement reports their failures.
+fn remove_finished(segments: &mut VecDeque<Segment>) {
+    while segments.len() > 1 && segments[0].is_finished() {
+        segments[1].disposition = segments[1].disposition.max(segments[0].disposition);
+        segments.pop_front();
+    }
+}
+
+impl ConsumptionTracker {
+    fn open(last_place: &mut u32) -> Segment {
+        *last_place = last_place.checked_add(1).unwrap_or(1);
+        Segment {
+            place: *last_place,
+            unconsumed: 0,
+            disposition: Disposition::Handled,
+            owed: Vec::new(),
+            open: true,
+            coverage: Coverage::default(),
+            latest: Coverage::default(),
+            overtaken: false,
+        }
+    }
+
+    /// Counts `messages`, which are being passed to the application.
+    pub(super) fn enter_all(
+        &mut self,
+        source: Source,
+        messages: &mut [Message],
+        streams: &Streams,
+    ) {
+        let last = &mut self.last_place;
+        let segments = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
+        if let ([only], []) = segments.as_mut_slices() {
+            only.unconsumed += messages.len() as u64;
+            messages.iter_mut().for_each(|m| m.receipt.place = only.place);
+            // Regular messages of one batch arrive in order.
+            let in_order = messages.first().is_some_and(|m| !m.has(Flags::OOB));
+            let skipped = if in_order { messages.len() - 1 } else { 0 };
+            messages[skipped..].iter().for_each(|m| only.latest.extend(streams.position_of(m)));
+            return;
+        }
+        messages.iter_mut().for_each(|m| Self::enter_one(segments, m, streams));
+    }
+
+    /// Like [`ConsumptionTracker::enter_all`], for a run of `n` messages. Returns the id of their
+    /// segment, or `None` without counting them if they might not all belong to one.
+    pub(super) fn enter_run(&mut self, source: Source, n: usize) -> Option<u32> {
+        let last = &mut self.last_place;
+        let segments = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
+        match segments.as_mut_slices() {
+            ([only], []) => {
+                only.unconsumed += n as u64;
+                Some(only.place)
+            }
+            _ => None,
+        }
+    }
+
+    /// Counts `m`, which is being passed to the application.
+    pub(super) fn enter(&mut self, source: Source, m: &mut Message, streams: &Streams) {
+        self.enter_all(source, core::slice::from_mut(m), streams);
+    }
+
+    fn enter_one(segments: &mut VecDeque<Segment>, m: &mut Message, streams: &Streams) {
+        // Coverage only grows, so the search ends at the first segment that does not include `m`.
+        let closed = segments.iter().rev().skip(1);
+        let late_by = closed.take_while(|s| streams.includes(&s.coverage, m)).count();
+        let at = segments.len() - 1 - late_by;
+        segments[at].unconsumed += 1;
+        segments[at].latest.extend(streams.position_of(m));
+        m.receipt.place = segments[at].place;
+    }
+
+    /// Schedules the acknowledgement `id` for when the message counted in segment `place`, and all
+    /// messages in `coverage`, are consumed.
+    pub(super) fn owe(
+        &mut self,
+        source: Source,
+        id: i16,
+        place: u32,
+        coverage: Coverage,
+        now: Time,
+    ) {
+        let Some(segments) = self.of.get_mut(&source) else { return };
+        let Some(at) = segments.iter().rposition(|s| s.place == place) else { return };
+        let owed =
+            PendingAck { id, disposition: Disposition::Handled, since: now, notified: false };
+        segments[at].owed.push(owed);
+        segments[at].overtaken |= segments[at].latest.exceeds(&coverage);
+        if !coverage.is_empty() {
+            segments.range_mut(at..).for_each(|s| s.coverage.extend(coverage));
+        }
+        if segments[at].open {
+            Self::close_last(segments, &mut self.last_place);
+        }
+    }
+
+    /// Returns whether the acknowledgement `id` waits for the application.
+    pub(super) fn owes(&self, source: Source, id: i16) -> bool {
+        self.of.get(&source).into_iter().flatten().flat_map(|s| &s.owed).any(|o| o.id == id)
+    }
+
+    fn close_last(segments: &mut VecDeque<Segment>, last_place: &mut u32) {
+        if segments.len() < MAX_SEGMENTS
+            && let Some(last) = segments.back_mut()
+        {
+            last.open = false;
+            let next = Segment { coverage: last.coverage, ..Self::open(last_place) };
+            segments.push_back(next);
+        }
+    }
+
+    /// Returns the multicast acknowledgements that have been pending since `until` or earlier and
+    /// whose senders were not notified, and marks them as notified.
+    pub(super) fn take_unnotified(&mut self, until: Time) -> Vec<(Uuid, i16)> {
+        let multicasts = self.of.iter_mut().filter(|((_, multicast), _)| *multicast);
+        let owed = multicasts.flat_map(|((of, _), segments)| {
+            segments.iter_mut().flat_map(|s| &mut s.owed).map(|o| (*of, o))
+        });
+        let late = owed.filter(|(_, o)| o.since <= until && !o.notified);
+        late.map(|(of, o)| {
+            o.notified = true;
+            (of, o.id)
+        })
+        .collect()
+    }
+
+    /// Returns whether a multicast has a pending acknowledgement and its sender was not notified.
+    pub(super) fn has_unnotified(&self) -> bool {
+        let multicasts = self.of.iter().filter(|((_, multicast), _)| *multicast);
+        multicasts.flat_map(|(_, s)| s).any(|s| s.owed.iter().any(|o| !o.notified))
+    }
+
+    /// Records consumption by the application, and returns the source of the messages.
+    pub(super) fn consumed(&mut self, consumed: &Consumed) -> Option<Source> {
+        let sources = [(consumed.from, true), (consumed.from, false)];
+        for source in sources {
+            let Some(segments) = self.of.get_mut(&source) else { continue };
+            let Some(segment) = segments.iter_mut().find(|s| s.place == consumed.place) else {
+                continue;
+            };
+            segment.unconsumed = segment.unconsumed.saturating_sub(u64::from(consumed.messages));
+            segment.disposition = segment.disposition.max(consumed.disposition);
+            remove_finished(segments);
+            return Some(source);
+        }
+        None
+    }
+
+    /// Ends the current segment of every sender with unconsumed multicasts, and returns the id of
+    /// the segment up to which each has to be consumed.
+    pub(super) fn end_multicast_segments(&mut self) -> Vec<(Source, u32)> {
+        let mut places = Vec::new();
+        for (source, segments) in self.of.iter_mut().filter(|((_, multicast), _)| *multicast) {
+            let Some(last) = segments.iter().rfind(|s| s.unconsumed > 0) else { continue };
+            places.push((*source, last.place));
+            if last.open {
+                Self::close_last(segments, &mut self.last_place);
+            }
+        }
+        places
+    }
+
+    /// Returns whether all segments up to `place` are consumed.
+    pub(super) fn is_consumed(&self, source: Source, place: u32) -> bool {
+        let Some(segments) = self.of.get(&source) else { return true };
+        let open = segments.iter().take_while(|s| place.wrapping_sub(s.place) as i32 >= 0);
+        open.map(|s| s.unconsumed).sum::<u64>() == 0
+    }
+
+    /// Returns whether the first segment of `source` is consumed and has a pending acknowledgement,
+    /// which is then due unless an earlier message is missing.
+    pub(super) fn may_be_due(&self, source: Source) -> bool {
+        let first = self.of.get(&source).and_then(VecDeque::front);
+        first.is_some_and(|s| s.unconsumed == 0 && !s.owed.is_empty())
+    }
+
+    /// Removes and returns the acknowledgements that are due. `is_delivered` returns whether all
+    /// covered messages have been passed to the application.
+    pub(super) fn due(
+        &mut self,
+        source: Source,
+        is_delivered: impl Fn(&Coverage) -> bool,
+    ) -> Vec<PendingAck> {
+        let mut due = Vec::new();
+        let Some(segments) = self.of.get_mut(&source) else { return due };
+        while let Some(first) = segments.front_mut() {
+            if first.unconsumed > 0 || first.owed.is_empty() || !is_delivered(&first.coverage) {
+                break;
+            }
+            let disposition = core::mem::take(&mut first.disposition);
+            due.extend(first.owed.drain(..).map(|owed| PendingAck { disposition, ..owed }));
+            if first.overtaken && disposition == Disposition::Failed {
+                // The failure may be that of a message that only the next acknowledgement covers.
+                first.disposition = disposition;
+            }
+            remove_finished(segments);
+        }
+        // Nothing that an earlier acknowledgement covered can still arrive.
+        if let ([only], []) = segments.as_mut_slices()
+            && only.owed.is_empty()
+        {
+            only.coverage = Coverage::default();
+        }
+        due
+    }
+
+    /// Forgets the members for which `stays` is false. Their unconsumed multicasts still count for
+    /// a flush, but are no longer acknowledged.
+    pub(super) fn retain(&mut self, stays: impl Fn(Uuid) -> bool) {
+        let last_place = &mut self.last_place;
+        self.of.retain(|(m, multicast), segments| {
+            if stays(*m) {
+                return true;
+            }
+            segments.retain(|s| *multicast && s.unconsumed > 0);
+            for s in segments.iter_mut() {
+                s.owed.clear();
+                (s.open, s.disposition) = (false, Disposition::Handled);
+                (s.coverage, s.latest) = Default::default();
+            }
+            let unconsumed = !segments.is_empty();
+            // A merge may bring the member back.
+            segments.push_back(Self::open(last_place));
+            unconsumed
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RsvpTag;
+    use crate::wire::header::NakAckHeader;
+    use crate::wire::{
+        Body, Header, ProtId, {self},
+    };
+
+    const ALL: Source = (Uuid::new(1, 1), true);
+
+    fn deliver(tracker: &mut ConsumptionTracker, number: i64, synchronous: bool) -> Consumed {
+        let header = Header::NakAck(NakAckHeader::Msg(number));
+        let m = wire::Message::multicast(Body::Empty).with_header(ProtId::NAKACK2, header);
+        let mut m = Message::from(m);
+        let streams = Streams::default();
+        tracker.enter(ALL, &mut m, &streams);
+        if synchronous {
+            m.receipt.rsvp = Some(RsvpTag { id: number as i16 });
+            let coverage = streams.coverage_of(ALL.0, &m);
+            tracker.owe(ALL, number as i16, m.receipt.place, coverage, Time::ZERO);
+        }
+        Consumed::one(ALL.0, m.receipt)
+    }
+
+    fn ids(owed: Vec<PendingAck>) -> Vec<i16> {
+        owed.into_iter().map(|o| o.id).collect()
+    }
+
+    #[test]
+    fn ack_waits_for_earlier_messages_in_any_order() {
+        let mut tracker = ConsumptionTracker::default();
+        let (one, two) = (deliver(&mut tracker, 1, false), deliver(&mut tracker, 2, true));
+        let three = deliver(&mut tracker, 3, false);
+        tracker.consumed(&two);
+        assert!(tracker.due(ALL, |_| true).is_empty());
+        tracker.consumed(&one);
+        assert_eq!(ids(tracker.due(ALL, |_| true)), [2], "later messages are irrelevant");
+        tracker.consumed(&three);
+        assert!(tracker.due(ALL, |_| true).is_empty());
+    }
+
+    #[test]
+    fn ack_waits_for_late_messages_with_lower_seqno() {
+        let mut tracker = ConsumptionTracker::default();
+        let eight = deliver(&mut tracker, 8, true);
+        tracker.consumed(&eight);
+        assert!(tracker.due(ALL, |_| false).is_empty(), "an earlier message is missing");
+        let (seven, nine) = (deliver(&mut tracker, 7, false), deliver(&mut tracker, 9, false));
+        assert!(tracker.due(ALL, |_| true).is_empty());
+        assert_ne!(seven.place, nine.place);
+        tracker.consumed(&seven);
+        assert_eq!(ids(tracker.due(ALL, |_| true)), [8]);
+    }
+
+    #[test]
+    fn failure_is_kept_until_the_ack_is_due() {
+        let mut tracker = ConsumptionTracker::default();
+        let first = deliver(&mut tracker, 1, false);
+        let mut second = deliver(&mut tracker, 2, true);
+        second.disposition = Disposition::Failed;
+        tracker.consumed(&second);
+        tracker.consumed(&first);
+        let due: Vec<_> =
+            tracker.due(ALL, |_| true).iter().map(|o| (o.id, o.disposition)).collect();
+        assert_eq!(due, [(2, Disposition::Failed)]);
+    }
+}

@@ -1,0 +1,282 @@
+//! Options, responses and errors of an RPC.
+
+use crate::types::error::Diagnose;
+use crate::{Address, Flags, SendError};
+use rgroups_core::services::rpc::{Failure, MemberResponse, Reply, Status, Unreachable, Wait};
+use std::time::Duration;
+
+/// Options for an RPC (JGroups `RequestOptions`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallOptions {
+    /// The responses to wait for. Default: [`Wait::All`].
+    pub wait: Wait,
+    /// The timeout, measured from the start of the RPC. Default: 10 s.
+    pub timeout: Duration,
+    /// The flags of the request and its responses. With [`Flags::OOB`], the request can overtake
+    /// messages that are waiting for in-order delivery. Default: none.
+    pub flags: Flags,
+    /// The members that [`Dispatcher::call_all`](super::Dispatcher::call_all) skips, such as this
+    /// member. Default: empty.
+    pub exclude: Vec<Address>,
+    /// Selects the responses that count towards `wait`. Default: `None`, which accepts all.
+    pub filter: Option<super::Filter>,
+}
+
+impl Default for CallOptions {
+    fn default() -> Self {
+        Self {
+            wait: Wait::All,
+            timeout: Duration::from_secs(10),
+            flags: Flags::empty(),
+            exclude: Vec::new(),
+            filter: None,
+        }
+    }
+}
+
+/// An error of a whole RPC, or of one of its targets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RpcError {
+    /// The request was not sent.
+    #[error(transparent)]
+    Send(#[from] SendError),
+    /// This member has too many pending RPCs. The request was not sent.
+    #[error("RPC was not sent: too many pending RPCs (limit {limit})")]
+    TooManyCalls {
+        /// The maximum number of pending RPCs.
+        limit: u64,
+    },
+    /// The arguments could not be encoded. The request was not sent.
+    #[error("failed to encode the RPC arguments: {why}")]
+    Encode {
+        /// The encoding error.
+        why: String,
+    },
+    /// The target did not respond before the timeout.
+    #[error("RPC to {from} timed out{}", if *sent { "" } else { " before it was sent" })]
+    Timeout {
+        /// The target.
+        from: Address,
+        /// Whether the request was sent. If so, it may have been executed. If not, it never will
+        /// be.
+        sent: bool,
+    },
+    /// The target left the group during the RPC, or a merge brought it back. It may or may not have
+    /// executed the request.
+    #[error("{0} left the group during the RPC")]
+    Left(Address),
+    /// The target is not in the view. The request was not sent to it.
+    #[error("{0} is not in the view")]
+    NotMember(Address),
+    /// The target is a JGroups member, which supports only [`ValueCall`](super::ValueCall)s. The
+    /// request was not sent to it.
+    #[error("{0} is a JGroups member and supports only RPCs with JGroups values")]
+    OnlyValues(Address),
+    /// The target has no handler with this name.
+    #[error("{from} has no method {method}")]
+    NoSuchMethod {
+        /// The target.
+        from: Address,
+        /// The method name.
+        method: String,
+    },
+    /// The handler returned an error or panicked, or a Java method threw an exception.
+    #[error("RPC failed at {from}: {}{message}", .class.as_ref().map(|c| format!("{c}: ")).unwrap_or_default())]
+    Remote {
+        /// The target.
+        from: Address,
+        /// The exception class, if the target is a JGroups member.
+        class: Option<String>,
+        /// The error message.
+        message: String,
+    },
+    /// The target has reached its limit of concurrent requests. It did not execute the request.
+    #[error("{0} is overloaded: it has reached its limit of concurrent requests")]
+    Overloaded(Address),
+    /// The target could not decode the request. It did not execute the request.
+    #[error("{0} failed to decode the request")]
+    Unreadable(Address),
+    /// The target has just joined or rejoined, and the state that it fetched already contains the
+    /// effect of the request. It did not execute the request and has no result.
+    #[error("{0} skipped the RPC: its fetched state already contains the effect")]
+    CoveredByState(Address),
+    /// The target did not execute the request. It has just fetched a state that lacks the request
+    /// but contains later messages from the caller.
+    #[error("{0} did not execute the RPC: it is missing from the fetched state")]
+    MissingFromState(Address),
+    /// The response does not have the expected type.
+    #[error("failed to decode the response from {from}: {why}")]
+    Decode {
+        /// The target.
+        from: Address,
+        /// The decoding error.
+        why: String,
+    },
+    /// The RPC completed before the target responded, because it had enough responses
+    /// ([`CallOptions::wait`]).
+    #[error("the RPC completed before {0} responded")]
+    NotAwaited(Address),
+    /// [`CallOptions::filter`] rejected the target's response.
+    #[error("the filter rejected the response from {0}")]
+    Rejected(Address),
+}
+
+impl Diagnose for RpcError {
+    fn code(&self) -> &'static str {
+        match self {
+            RpcError::Send(e) => e.code(),
+            RpcError::TooManyCalls { .. } => "RG0801",
+            RpcError::Encode { .. } | RpcError::Decode { .. } => "RG0802",
+            RpcError::Timeout { .. } => "RG0803",
+            RpcError::Left(_) => "RG0804",
+            RpcError::NotMember(_) => "RG0412",
+            RpcError::OnlyValues(_) => "RG0805",
+            RpcError::NoSuchMethod { .. } => "RG0806",
+            RpcError::Remote { .. } => "RG0807",
+            RpcError::Overloaded(_) => "RG0808",
+            RpcError::Unreadable(_) => "RG0809",
+            RpcError::NotAwaited(_) => "RG0810",
+            RpcError::CoveredByState(_) => "RG0811",
+            RpcError::Rejected(_) => "RG0812",
+            RpcError::MissingFromState(_) => "RG0813",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        match self {
+            RpcError::Send(e) => e.hint(),
+            RpcError::Timeout { sent: false, .. } => {
+                Some("the target reads too slowly: check for blocked sends".into())
+            }
+            RpcError::OnlyValues(_) => Some("use call_values".into()),
+            RpcError::TooManyCalls { .. }
+            | RpcError::Encode { .. }
+            | RpcError::Timeout { .. }
+            | RpcError::Left(_)
+            | RpcError::NotMember(_)
+            | RpcError::NoSuchMethod { .. }
+            | RpcError::Remote { .. }
+            | RpcError::Overloaded(_)
+            | RpcError::Unreadable(_)
+            | RpcError::CoveredByState(_)
+            | RpcError::MissingFromState(_)
+            | RpcError::Decode { .. }
+            | RpcError::Rejected(_)
+            | RpcError::NotAwaited(_) => None,
+        }
+    }
+}
+
+/// The results of an RPC, with exactly one entry per target (JGroups `RspList`).
+///
+/// The entries are in view order, or in the order in which the caller listed the targets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Responses<T> {
+    entries: Vec<(Address, Result<T, RpcError>)>,
+}
+
+impl<T> Responses<T> {
+    /// Converts the stack's responses, decoding each reply with `read`.
+    pub(crate) fn new(
+        entries: Vec<MemberResponse>,
+        method: &str,
+        read: impl Fn(Reply) -> Result<T, String>,
+    ) -> Self {
+        let one = |entry: MemberResponse| {
+            let from = Address(entry.member);
+            (from, outcome(from, entry.status, method, &read))
+        };
+        Self { entries: entries.into_iter().map(one).collect() }
+    }
+
+    /// Returns every target with its result.
+    pub fn iter(&self) -> impl Iterator<Item = (Address, &Result<T, RpcError>)> {
+        self.entries.iter().map(|(member, entry)| (*member, entry))
+    }
+
+    /// Returns the targets that succeeded, with their values.
+    pub fn ok(&self) -> impl Iterator<Item = (Address, &T)> {
+        self.iter().filter_map(|(member, entry)| Some((member, entry.as_ref().ok()?)))
+    }
+
+    /// Returns the targets that failed, with their errors.
+    pub fn errors(&self) -> impl Iterator<Item = (Address, &RpcError)> {
+        self.iter().filter_map(|(member, entry)| Some((member, entry.as_ref().err()?)))
+    }
+
+    /// Returns the result of `member`, or `None` if it was not a target.
+    #[must_use]
+    pub fn of(&self, member: Address) -> Option<&Result<T, RpcError>> {
+        self.entries.iter().find(|(m, _)| *m == member).map(|(_, entry)| entry)
+    }
+
+    /// Returns the number of targets.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns `true` if the RPC had no targets.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns the values of all targets.
+    ///
+    /// # Errors
+    /// Returns the first error if any target failed.
+    pub fn all_ok(self) -> Result<Vec<(Address, T)>, RpcError> {
+        self.entries.into_iter().map(|(member, entry)| Ok((member, entry?))).collect()
+    }
+
+    /// Returns the first successful entry.
+    #[must_use]
+    pub fn into_first(self) -> Option<(Address, T)> {
+        self.entries.into_iter().find_map(|(member, entry)| Some((member, entry.ok()?)))
+    }
+
+    /// Returns the result of an RPC with a single target.
+    #[cfg(feature = "rpc")]
+    pub(super) fn into_only(self, to: Address) -> Result<T, RpcError> {
+        let entry = self.entries.into_iter().next();
+        entry.map_or(Err(RpcError::NotMember(to)), |(_, entry)| entry)
+    }
+}
+
+impl<T> IntoIterator for Responses<T> {
+    type Item = (Address, Result<T, RpcError>);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.entries.into_iter()
+    }
+}
+
+fn outcome<T>(
+    from: Address,
+    status: Status,
+    method: &str,
+    read: impl Fn(Reply) -> Result<T, String>,
+) -> Result<T, RpcError> {
+    Err(match status {
+        Status::Answered(reply) => {
+            return read(reply).map_err(|why| RpcError::Decode { from, why });
+        }
+        Status::Failed(Failure::Error { class, message }) => {
+            RpcError::Remote { from, class, message }
+        }
+        Status::Failed(Failure::Overloaded) => RpcError::Overloaded(from),
+        Status::Failed(Failure::Unreadable) => RpcError::Unreadable(from),
+        Status::Failed(Failure::CoveredByState) => RpcError::CoveredByState(from),
+        Status::Failed(Failure::MissingFromState) => RpcError::MissingFromState(from),
+        Status::NoSuchMethod => RpcError::NoSuchMethod { from, method: method.to_owned() },
+        Status::Rejected => RpcError::Rejected(from),
+        Status::Left => RpcError::Left(from),
+        Status::Unreachable(Unreachable::NotMember) => RpcError::NotMember(from),
+        Status::Unreachable(Unreachable::OnlyValues) => RpcError::OnlyValues(from),
+        Status::TimedOut { sent } => RpcError::Timeout { from, sent },
+        Status::NotAwaited => RpcError::NotAwaited(from),
+    })
+}
