@@ -30,8 +30,7 @@
 //!
 //! # Key concepts
 //!
-//! -
-//!   [`docs/reference/guarantees.md`](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md)
+//! - The [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md) page
 //!   lists every guarantee per stack, with its limits and the [`Event`] that signals each. In
 //!   particular, messages are not replayed after a partition, and locks, counters and leaders are
 //!   only safe with PRIMARY in the stack.

@@ -68,7 +68,10 @@ async fn pair(mode: Mode, kind: Kind) -> [(Channel, Events); 2] {
 async fn await_size(channel: &Channel, size: usize) {
     let mut views = channel.views();
     while views.latest().members().len() != size {
-        views.changed().await.expect("open");
+        let changed = tokio::time::timeout(TIMEOUT, views.changed()).await;
+        let Ok(Some(_)) = changed else {
+            panic!("expected {size} members, the view is {:?}", views.latest());
+        };
     }
 }
 
@@ -123,31 +126,41 @@ async fn leaves_gracefully(mode: Mode, kind: Kind) {
     await_size(&b, 1).await;
 }
 
-fn run(test: impl Future<Output = ()>) {
+#[track_caller]
+fn run(kind: Kind, test: impl Future<Output = ()>) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(async { tokio::time::timeout(TIMEOUT * 3, test).await.expect("in time") });
+    let result = runtime.block_on(async { tokio::time::timeout(TIMEOUT * 3, test).await });
+    assert!(result.is_ok(), "timed out on {kind:?}");
 }
 
-macro_rules! suite {
-    ($($name:ident: $mode:expr,)*) => {$(
-        #[test]
-        fn $name() {
-            for kind in [Kind::Udp, Kind::Tcp, Kind::InProcess] {
-                run(delivers_in_order_under_backpressure($mode, kind));
-                run(serves_rpcs_on_the_ambient_runtime($mode, kind));
-                run(fires_timers_while_idle($mode, kind));
-                run(leaves_gracefully($mode, kind));
-            }
-        }
-    )*};
+fn suite(mode: Mode) {
+    for kind in [Kind::Udp, Kind::Tcp, Kind::InProcess] {
+        run(kind, delivers_in_order_under_backpressure(mode, kind));
+        run(kind, serves_rpcs_on_the_ambient_runtime(mode, kind));
+        run(kind, fires_timers_while_idle(mode, kind));
+        run(kind, leaves_gracefully(mode, kind));
+    }
 }
 
-suite! {
-    thread_driver: Mode::Driver(Driver::Thread),
-    tokio_driver: Mode::Driver(Driver::Tokio),
-    pump: Mode::Pumped,
-    pump_in_an_event_loop: Mode::Stepped,
+#[test]
+fn thread_driver() {
+    suite(Mode::Driver(Driver::Thread));
+}
+
+#[test]
+fn tokio_driver() {
+    suite(Mode::Driver(Driver::Tokio));
+}
+
+#[test]
+fn pump() {
+    suite(Mode::Pumped);
+}
+
+#[test]
+fn pump_in_an_event_loop() {
+    suite(Mode::Stepped);
 }
 
 #[test]

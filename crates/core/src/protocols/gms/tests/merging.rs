@@ -194,7 +194,7 @@ fn leave_during_merge_is_forwarded() {
     // The leader received the merge response before the leave.
     let subgroups: Arc<[View]> =
         [View::clone(&view(4, &[1, 2])), View::clone(&view(4, &[3, 4]))].into();
-    let v = View { subgroups: subgroups, ..View::clone(&view(9, &[1, 2, 3, 4])) };
+    let v = View { subgroups, ..View::clone(&view(9, &[1, 2, 3, 4])) };
     let digest = v.members.iter().map(|m| (*m, SeqnoPair::default())).collect();
     c.at(3).arrive(1, payload::merge_installation(id(3), &merge, &v, &digest).wire);
     let sent = c.at(3).sent();

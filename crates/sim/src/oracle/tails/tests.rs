@@ -1,0 +1,270 @@
+use super::super::fixtures::{
+    A, B, C, deliver, id, install, names, now, push, push_at, send, together, view,
+};
+use super::*;
+
+/// A sends one message and departs. B delivers it, and so does C if `both`. C is briefly paused
+/// if `frozen`, and raises `FlushIncomplete` if `unknown`.
+fn after_a_departs(both: bool, frozen: bool, unknown: bool) -> Vec<Violation> {
+    let mut h = together();
+    let m = send(&mut h, A, None);
+    deliver(&mut h, B, m);
+    if both {
+        deliver(&mut h, C, m);
+    }
+    if frozen {
+        push(&mut h, C, EventKind::Frozen(true));
+        push(&mut h, C, EventKind::Frozen(false));
+    }
+    if unknown {
+        push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
+    }
+    for l in [B, C] {
+        install(&mut h, l, 9, B, &[B, C]);
+    }
+    check(&h)
+}
+
+#[test]
+fn survivors_with_the_same_messages_agree() {
+    assert!(after_a_departs(true, false, false).is_empty());
+}
+
+#[test]
+fn different_tails_violate_c11a() {
+    assert_eq!(names(&after_a_departs(false, false, false)), ["C11a"]);
+}
+
+/// A sends one message in a view of A and `others`, and departs. Only B delivers the message.
+fn sent_in_view_with(others: &[Incarnation]) -> Vec<Violation> {
+    let mut h = together();
+    let members: Vec<Incarnation> = core::iter::once(A).chain(others.iter().copied()).collect();
+    install(&mut h, A, 8, A, &members);
+    let m = send(&mut h, A, None);
+    deliver(&mut h, B, m);
+    for l in [B, C] {
+        install(&mut h, l, 9, B, &[B, C]);
+    }
+    check(&h)
+}
+
+#[test]
+fn message_sent_in_a_view_without_a_member_is_not_due() {
+    assert_eq!(names(&sent_in_view_with(&[B, C])), ["C11a"]);
+    assert!(sent_in_view_with(&[B]).is_empty());
+}
+
+#[test]
+fn unreachable_survivor_may_raise_the_event() {
+    assert!(after_a_departs(false, true, true).is_empty());
+}
+
+fn wait_for_view(h: &mut History, since: Time) {
+    let frozen = Trace::TailRepair { view: view(9, B, &[B, C]).id, step: "frozen" };
+    push_at(h, since, Some(B), EventKind::Trace(frozen));
+}
+
+#[test]
+fn fault_justifies_the_event_only_after_a_timeout() {
+    assert_eq!(names(&after_a_departs(true, true, true)), ["C11a"]);
+}
+
+#[test]
+fn different_deliveries_justify_the_event() {
+    assert!(after_a_departs(false, false, true).is_empty());
+}
+
+/// Runs `happens`, after which B and C both raise `FlushIncomplete` for the departed member A.
+fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> {
+    let mut h = together();
+    happens(&mut h);
+    let later = now(&h) + RECOVERY;
+    wait_for_view(&mut h, later);
+    let later = later + MIN_REPORT_WAIT;
+    for l in [B, C] {
+        let of = vec![id(A)];
+        push_at(&mut h, later, Some(l), EventKind::Trace(Trace::FlushIncomplete { of }));
+        install(&mut h, l, 9, B, &[B, C]);
+    }
+    check(&h)
+}
+
+#[test]
+fn event_with_all_survivors_reachable_violates_c11a() {
+    assert_eq!(names(&both_report_incomplete(|_| {})), ["C11a"]);
+}
+
+#[test]
+fn only_faults_of_survivors_justify_the_event() {
+    let cut = |a: usize, b: usize| {
+        move |h: &mut History| push(h, A, EventKind::Split([(Host(a), Host(b))].into()))
+    };
+    assert!(both_report_incomplete(cut(1, 2)).is_empty());
+    assert_eq!(both_report_incomplete(cut(0, 2)).len(), 2, "A is not a survivor");
+    assert!(both_report_incomplete(|h| push(h, C, EventKind::Frozen(true))).is_empty());
+    assert_eq!(both_report_incomplete(|h| push(h, A, EventKind::Frozen(true))).len(), 2);
+}
+
+#[test]
+fn rival_view_justifies_the_event_only_in_a_partition() {
+    let rival = |cut: bool| {
+        both_report_incomplete(move |h| {
+            if cut {
+                push(h, A, EventKind::Split([(Host(0), Host(1))].into()));
+            }
+            install(h, C, 9, C, &[C, B]);
+        })
+    };
+    // C's own event is unjustified in both cases.
+    assert_eq!((rival(false).len(), rival(true).len()), (2, 1));
+}
+
+#[test]
+fn missed_merge_justifies_the_event() {
+    let merged = |c_too: bool| {
+        both_report_incomplete(move |h| {
+            let partitions = [view(3, A, &[A, B]), view(3, C, &[C])];
+            let v = rgroups_core::View { subgroups: partitions.into(), ..view(5, A, &[A, B, C]) };
+            for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
+                push(h, l, EventKind::View(Arc::new(v.clone())));
+            }
+        })
+    };
+    // C's own event is unjustified in both cases.
+    assert_eq!((merged(true).len(), merged(false).len()), (2, 1));
+}
+
+#[test]
+fn skipped_previous_view_justifies_the_event() {
+    let grown = |c_too: bool| {
+        both_report_incomplete(move |h| {
+            for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
+                install(h, l, 5, A, &[A, B, C]);
+            }
+        })
+    };
+    assert_eq!((grown(true).len(), grown(false).len()), (2, 1));
+}
+
+#[test]
+fn rival_view_justifies_the_event_after_healing() {
+    let waits_later = |cut: bool| {
+        let mut h = together();
+        push(
+            &mut h,
+            A,
+            EventKind::Split(if cut { [(Host(0), Host(1))].into() } else { [].into() }),
+        );
+        install(&mut h, C, 9, C, &[C, B]);
+        push(&mut h, A, EventKind::Split([].into()));
+        let later = now(&h) + LONGEST_WAIT;
+        wait_for_view(&mut h, later);
+        let later = later + MIN_REPORT_WAIT;
+        push_at(
+            &mut h,
+            later,
+            Some(B),
+            EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }),
+        );
+        install(&mut h, B, 9, B, &[B, C]);
+        check(&h).len()
+    };
+    assert_eq!((waits_later(true), waits_later(false)), (0, 1));
+}
+
+#[test]
+fn multicast_lost_in_a_partition_justifies_the_event() {
+    let lost_in_partition = |to: usize, had_by: Option<Incarnation>| {
+        both_report_incomplete(move |h| {
+            push(h, A, EventKind::Split([(Host(0), Host(to))].into()));
+            let m = send(h, A, None);
+            deliver(h, A, m);
+            push(h, A, EventKind::Split([].into()));
+            if let Some(l) = had_by {
+                deliver(h, l, m);
+            }
+        })
+    };
+    assert!(lost_in_partition(2, None).is_empty());
+    assert_eq!(lost_in_partition(9, Some(A)).len(), 2, "A's loopback delivery does not count");
+    assert_eq!(lost_in_partition(9, None).len(), 2, "both survivors were reachable");
+}
+
+#[test]
+fn past_fault_does_not_justify_the_event() {
+    let found = both_report_incomplete(|h| {
+        push(h, C, EventKind::Frozen(true));
+        push(h, C, EventKind::Frozen(false));
+        push(h, C, EventKind::Consumes(None));
+    });
+    assert_eq!(names(&found), ["C11a"]);
+}
+
+#[test]
+fn event_without_tail_repair_requires_different_seqnos() {
+    let violations = |of_c: (i64, Vec<i64>)| {
+        let mut h = together();
+        let view = view(9, B, &[B, C]).id;
+        for (incarnation, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
+            let position = Trace::TailPosition { view, of: id(A), delivered, ahead };
+            push(&mut h, incarnation, EventKind::Trace(position));
+        }
+        push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
+        [B, C].into_iter().for_each(|l| install(&mut h, l, 9, B, &[B, C]));
+        check(&h).len()
+    };
+    assert_eq!([(5, vec![]), (4, vec![]), (5, vec![7])].map(violations), [1, 0, 0]);
+}
+
+#[test]
+fn only_discarded_ordered_tails_are_reported() {
+    let violations = |discards: bool, reports: bool| {
+        let mut h = History::default();
+        let ids = [1, 2, 3].map(|n| capabilities::tagged(n << 32, 7, 0));
+        for (i, id) in ids.into_iter().enumerate() {
+            h.add_incarnation(Host(i), format!("M{i}"), id);
+        }
+        let install = |h: &mut History, number, incarnations: &[Incarnation]| {
+            let members: Vec<Uuid> = incarnations.iter().map(|l| ids[l.0]).collect();
+            let view = Arc::new(View::new(number, ids[0], members));
+            incarnations.iter().for_each(|l| push(h, *l, EventKind::View(Arc::clone(&view))));
+        };
+        install(&mut h, 3, &[A, B, C]);
+        let tail = send(&mut h, B, None);
+        deliver(&mut h, A, tail);
+        if !discards {
+            deliver(&mut h, C, tail);
+        }
+        install(&mut h, 4, &[A, C]);
+        if reports {
+            push(&mut h, C, EventKind::Trace(Trace::OrderedTailDiscarded { of: ids[1] }));
+        }
+        let next = send(&mut h, A, None);
+        deliver(&mut h, C, next);
+        let run = Run::of(&h, true);
+        run.disagreements().len() + run.false_events().len()
+    };
+    assert_eq!([violations(true, true), violations(false, false)], [0, 0]);
+    assert_eq!([violations(true, false), violations(false, true)], [1, 1]);
+}
+
+#[test]
+fn event_for_a_skipped_view_justifies_the_next() {
+    let unknown = |h: &mut History, l| {
+        push(h, l, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
+    };
+    let mut h = together();
+    push(&mut h, C, EventKind::Frozen(true));
+    let frozen = Trace::TailRepair { view: view(8, B, &[B, C]).id, step: "frozen" };
+    push(&mut h, B, EventKind::Trace(frozen));
+    let timeout = now(&h) + MIN_REPORT_WAIT;
+    push_at(&mut h, timeout, Some(B), EventKind::Consumes(None));
+    unknown(&mut h, B);
+    install(&mut h, B, 8, B, &[B, C]);
+    push(&mut h, C, EventKind::Frozen(false));
+    let later = now(&h) + RECOVERY * 2;
+    push_at(&mut h, later, Some(C), EventKind::Consumes(None));
+    unknown(&mut h, C);
+    install(&mut h, C, 9, B, &[B, C]);
+    assert!(check(&h).is_empty());
+}
