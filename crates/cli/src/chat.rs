@@ -19,7 +19,7 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
         tokio::select! {
             ev = events.next() => match ev {
                 Some(ev) => show(&ch, &ev, json).await,
-                None => return Err(Failure::run("the channel closed")),
+                None => return Err(Failure::run("cannot receive messages: the channel closed")),
             },
             typed = lines.next_line() => match typed {
                 Ok(Some(text)) if text.is_empty() => {}
@@ -31,7 +31,7 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
                     loop {
                         tokio::select! {
                             sent = &mut sending => {
-                                sent.map_err(|e| Failure::run(e.to_string()))?;
+                                sent.map_err(|e| Failure::run(format!("cannot send: {e}")))?;
                                 break;
                             }
                             ev = events.next() => if let Some(ev) = ev { show(&ch, &ev, json).await },

@@ -61,7 +61,7 @@ impl Failure {
     }
 
     /// Overrides the exit code.
-    pub(crate) fn exits(mut self, code: u8) -> Self {
+    pub(crate) fn with_exit_code(mut self, code: u8) -> Self {
         self.code = code;
         self
     }

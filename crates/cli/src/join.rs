@@ -121,7 +121,7 @@ async fn join_with(
         builder = builder.name(n.as_str());
     }
     match tokio::time::timeout(a.timeout, builder.connect(cluster)).await {
-        Ok(joined) => joined.map_err(|e| refused(cluster, &e)),
+        Ok(joined) => joined.map_err(|e| connect_failure(cluster, &e)),
         Err(_) => {
             let message = format!("could not join {cluster:?} within {:?}", a.timeout);
             let hint = format!("to diagnose, run: rgroups doctor --cluster {cluster:?}");
@@ -131,7 +131,7 @@ async fn join_with(
 }
 
 /// Converts a connect error to a command failure.
-pub(crate) fn refused(cluster: &str, e: &ConnectError) -> Failure {
+pub(crate) fn connect_failure(cluster: &str, e: &ConnectError) -> Failure {
     let message = match e {
         // This error's message already says that the join failed.
         ConnectError::Join { .. } => e.to_string(),

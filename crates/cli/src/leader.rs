@@ -32,7 +32,7 @@ pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
                         break 0;
                     }
                 }
-                None => return Err(Failure::run("the channel closed")),
+                None => return Err(Failure::run("cannot watch the leader: the channel closed")),
             },
             () = tokio::time::sleep_until(deadline), if a.once => {
                 print_leader(&ch, Leader::Nobody, json).await;

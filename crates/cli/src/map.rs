@@ -25,7 +25,7 @@ pub(crate) async fn run(a: &MapArgs, json: bool) -> Result<u8, Failure> {
     let map = open(a).await?;
     let changes = map.changes();
     let outcome = tokio::select! {
-        code = act(a, action, &map, changes, json) => code,
+        code = execute(a, action, &map, changes, json) => code,
         code = signals.next() => Ok(code),
     };
     leave(map.channel().clone(), &mut signals).await;
@@ -69,7 +69,7 @@ async fn open(a: &MapArgs) -> Result<ValueMap, Failure> {
     }
     match tokio::time::timeout(a.join.timeout, builder.open(&a.cluster)).await {
         Ok(Ok(map)) => Ok(map),
-        Ok(Err(MapError::Connect(e))) => Err(join::refused(&a.cluster, &e)),
+        Ok(Err(MapError::Connect(e))) => Err(join::connect_failure(&a.cluster, &e)),
         Ok(Err(e)) => Err(failed(&e)),
         Err(_) => {
             let message = format!("could not join {:?} within {:?}", a.cluster, a.join.timeout);
@@ -86,7 +86,7 @@ fn failed(e: &MapError) -> Failure {
     }
 }
 
-async fn act(
+async fn execute(
     a: &MapArgs,
     action: Action,
     map: &ValueMap,
@@ -161,7 +161,7 @@ async fn watch(
             false => output::line(&text),
         }
     }
-    Err(Failure::run("the channel closed"))
+    Err(Failure::run("cannot watch the map: the channel closed"))
 }
 
 fn describe(

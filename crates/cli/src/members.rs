@@ -13,7 +13,10 @@ pub(crate) async fn wait_for(count: usize, timeout: Duration, ch: &Channel) -> R
     let mut views = ch.views();
     let enough = async {
         while views.latest().members().len() < count {
-            views.changed().await.ok_or_else(|| Failure::run("the channel closed"))?;
+            views
+                .changed()
+                .await
+                .ok_or_else(|| Failure::run("cannot wait for members: the channel closed"))?;
         }
         Ok(())
     };

@@ -15,7 +15,7 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 
 /// The caller and outcome of a completed RPC.
-struct Served {
+struct CompletedRpc {
     by: Caller,
     outcome: Result<ObjectValue, String>,
 }
@@ -32,7 +32,7 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
         async move {
             let outcome = execute(&command, &args).await;
             // The receiver is dropped only when the command is exiting.
-            let _ = served_tx.send(Served { by, outcome: outcome.clone() });
+            let _ = served_tx.send(CompletedRpc { by, outcome: outcome.clone() });
             outcome
         }
     };
@@ -53,7 +53,7 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
                     }
                 }
                 Some(_) => {}
-                None => return Err(Failure::run("the channel closed")),
+                None => return Err(Failure::run("cannot serve RPCs: the channel closed")),
             },
             // The handler keeps the sender alive as long as the dispatcher exists.
             Some(one) = served.recv() => show(&ch, &one, json),
@@ -68,7 +68,8 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
 /// Runs the program. Rejects values that have no text form, since they cannot be passed as
 /// arguments.
 async fn execute(command: &[String], args: &[ObjectValue]) -> Result<ObjectValue, String> {
-    let (program, first) = command.split_first().ok_or("no program given")?;
+    let (program, first) =
+        command.split_first().ok_or("cannot handle the RPC: no program given")?;
     let texts = args.iter().map(text).collect::<Result<Vec<String>, String>>()?;
     let mut program = Command::new(program);
     program.args(first).args(texts).stdin(Stdio::null()).kill_on_drop(true);
@@ -93,13 +94,15 @@ fn text(value: &ObjectValue) -> Result<String, String> {
         ObjectValue::Long(v) => v.to_string(),
         ObjectValue::Float(v) => v.to_string(),
         ObjectValue::Double(v) => v.to_string(),
-        ObjectValue::Str(v) if v.contains('\0') => return Err("argument contains NUL".into()),
+        ObjectValue::Str(v) if v.contains('\0') => {
+            return Err("cannot run the program: an argument contains NUL".into());
+        }
         ObjectValue::Str(v) => v.clone(),
         other => return Err(format!("unsupported argument type: {other:?}")),
     })
 }
 
-fn show(ch: &Channel, served: &Served, json: bool) {
+fn show(ch: &Channel, served: &CompletedRpc, json: bool) {
     let from = output::name(ch, served.by.from);
     let (key, text) = match &served.outcome {
         Ok(ObjectValue::Str(text)) => ("value", text.clone()),

@@ -57,7 +57,7 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
         match part {
             StatePart::Begins(provider) => {
                 sink.begin().map_err(write_failed)?;
-                progress.begins(&output::member(ch, provider));
+                progress.transfer_started(&output::member(ch, provider));
             }
             StatePart::Bytes(bytes) => sink.write(&bytes).map_err(write_failed)?,
         }
@@ -160,7 +160,7 @@ impl Progress {
         Self { json, terminal, from: String::new(), begun: now, last_report: now }
     }
 
-    fn begins(&mut self, provider: &str) {
+    fn transfer_started(&mut self, provider: &str) {
         if self.json {
             output::object("state_begins", json!({"from": provider}));
         } else if !self.from.is_empty() {
@@ -243,7 +243,7 @@ async fn serve(
                         completed += 1;
                         print_sent(&to, bytes, json);
                     }
-                    Err(why) => anstream::eprintln!("warning: transfer to {to} failed: {why}"),
+                    Err(why) => anstream::eprintln!("warning: state transfer to {to} failed: {why}"),
                 }
                 continue;
             }
@@ -263,7 +263,7 @@ async fn serve(
                 }
             }
             Some(_) => {}
-            None => return Err(Failure::run("the channel closed")),
+            None => return Err(Failure::run("cannot provide state: the channel closed")),
         }
     }
     Ok(0)

@@ -39,7 +39,7 @@ pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
                     }
                 }
                 Some(_) => {}
-                None => return Err(Failure::run("the channel closed")),
+                None => return Err(Failure::run("cannot watch views: the channel closed")),
             },
             () = tokio::time::sleep_until(deadline), if !a.follow && ch.primary_status().is_some() => {
                 output::primary_status(ch.view().id(), PrimaryStatus::Unknown, json);

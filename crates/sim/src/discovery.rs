@@ -57,7 +57,9 @@ impl Store {
     }
 
     fn connect(&self) -> Result<MutexGuard<'_, Content>, ProviderError> {
-        Some(self.lock()).filter(|content| !content.is_down).ok_or("the store is down".into())
+        Some(self.lock())
+            .filter(|content| !content.is_down)
+            .ok_or("discovery store is unavailable".into())
     }
 }
 

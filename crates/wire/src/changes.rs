@@ -147,8 +147,8 @@ impl Change {
 /// | varint | n, the number of members |
 /// | runs | repeated until n members are covered |
 ///
-/// A run starts with the varint id × 2 + m. If m is 1, a varint with the run length minus 2
-/// follows; otherwise the length is 1.
+/// A run (consecutive members encoded together) starts with the varint id × 2 + m. If m is 1, a
+/// varint with the run length minus 2 follows; otherwise the length is 1.
 ///
 /// - Id 0: the members are unchanged.
 /// - Id 1: one new change per member follows. A change is a varint to add to the delivered seqno of

@@ -1,6 +1,6 @@
 //! The worker process of `rtt` and `rsvp`: a member that makes sequential calls or replies to them.
 
-use super::load::{Calls, Figures, Instruction, Report, histogram, recorded};
+use super::load::{Calls, Instruction, Measurements, Report, histogram, recorded};
 use super::machine;
 use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
@@ -29,20 +29,21 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
 /// Like [`run`], but on a single thread that pumps the member whenever the application waits. The
 /// tokio runtime handles instructions and timers on its own threads.
 pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
-    const TURN: Duration = Duration::from_millis(10);
+    const PUMP_TIMEOUT: Duration = Duration::from_millis(10);
     let a = a.clone();
     let work = tokio::task::spawn_blocking(move || {
         let (mut pump, events) =
             builder(&a)?.connect_pumped(&a.cluster).map_err(|e| e.to_string())?;
-        while pump.channel().is_none() && pump.pump(TURN) {}
-        let mut serving = pin!(serve(&a, pump.channel().ok_or("failed to join")?, events));
+        while pump.channel().is_none() && pump.pump(PUMP_TIMEOUT) {}
+        let mut serving =
+            pin!(serve(&a, pump.channel().ok_or("failed to join the benchmark cluster")?, events));
         loop {
             if let Poll::Ready(done) =
                 serving.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             {
                 return done;
             }
-            if !pump.pump(TURN) {
+            if !pump.pump(PUMP_TIMEOUT) {
                 return Ok(());
             }
         }
@@ -61,13 +62,13 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
             0 => Some(call(calls, &members, &ch, &mut events).await?),
             _ => echo(&ch, &mut events).await.map(|()| None)?,
         };
-        send_report(&Report::Done(Figures {
+        send_report(&Report::Done(Measurements {
             delivered: calls.count,
             wall_us: began.elapsed().as_micros() as u64,
             cpu_us: machine::own_us() - cpu,
             peak_kb: machine::peak_kb(),
             latency: latency.as_ref().map(recorded).unwrap_or_default(),
-            ..Figures::default()
+            ..Measurements::default()
         }));
     }
     let _ = ch.close().await;
@@ -89,7 +90,9 @@ async fn call(
     let timeout = Duration::from_millis(calls.timeout_ms);
     let latencies = match calls.level.map(SyncLevel::from) {
         None => {
-            let to = *members.get(1).ok_or("no other member to call")?;
+            let to = *members
+                .get(1)
+                .ok_or("cannot measure round trips: the view has no other member")?;
             round_trips(calls.count, to, &first(ECHO), timeout, ch, events).await?
         }
         Some(level) => {
@@ -134,7 +137,7 @@ async fn round_trips(
                 match events.next().await {
                     Some(Event::Message(m)) if m.source() == Some(to) => return Ok(()),
                     Some(_) => {}
-                    None => return Err("the channel closed".to_owned()),
+                    None => return Err("cannot finish the round: the channel closed".to_owned()),
                 }
             }
         };
@@ -178,7 +181,7 @@ async fn consume_until_done(
             done = &mut sending => return done,
             event = events.next() => {
                 if event.is_none() {
-                    return Err("the channel closed".to_owned());
+                    return Err("cannot finish the round: the channel closed".to_owned());
                 }
             }
         }
@@ -188,7 +191,9 @@ async fn consume_until_done(
 /// Echoes requests until the round ends; runs in all processes except 0.
 async fn echo(ch: &Channel, events: &mut Events) -> Result<(), String> {
     loop {
-        let Some(event) = events.next().await else { return Err("the channel closed".to_owned()) };
+        let Some(event) = events.next().await else {
+            return Err("cannot finish the round: the channel closed".to_owned());
+        };
         let Event::Message(m) = event else { continue };
         let (Some(bytes), Some(from)) = (m.bytes(), m.source()) else { continue };
         match bytes.first() {

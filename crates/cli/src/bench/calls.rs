@@ -1,7 +1,7 @@
 //! The parent process of `rtt` and `rsvp`.
 
 use super::baseline::Named;
-use super::load::{Calls, Figures, Instruction, Report};
+use super::load::{Calls, Instruction, Measurements, Report};
 use super::result::{median, percentiles};
 use super::team::Team;
 use super::{baseline, java, team};
@@ -83,7 +83,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
 
 async fn round(team: &mut Team, calls: Calls, a: &CallArgs) -> Result<Row, Failure> {
     team.instruct(&Instruction::Call(calls)).await;
-    let mut done: BTreeMap<usize, Figures> = BTreeMap::new();
+    let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     // The caller times out and reports each call itself; this deadline covers an unresponsive
     // caller.
     let longest = a.team.timeout * u32::try_from(calls.count).unwrap_or(u32::MAX).min(1_000);
@@ -96,7 +96,7 @@ async fn round(team: &mut Team, calls: Calls, a: &CallArgs) -> Result<Row, Failu
     }
     let cpu: u64 = done.values().map(|f| f.cpu_us).sum();
     let wall = done.values().map(|f| f.wall_us).max().unwrap_or(0);
-    team.rest().await;
+    team.wait_for_idle_jvms().await;
     Ok(Row {
         latency_us: percentiles(done.values().flat_map(|f| &f.latency)),
         calls: calls.count,

@@ -78,7 +78,7 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
     let max_of = |of: Figure| rows.iter().map(of).fold(0.0, f64::max);
     let (first, last) = match change {
         Change::Join => (Row::joined as Figure, Row::seen as Figure),
-        Change::Crash => (Row::gone_first as Figure, Row::gone_last as Figure),
+        Change::Crash => (Row::first_removal_ms as Figure, Row::last_removal_ms as Figure),
     };
     let mut result = json!({
         "schema": 1, "bench": change.name(), "version": env!("CARGO_PKG_VERSION"),
@@ -163,12 +163,12 @@ fn millis(ns: u64) -> f64 {
 
 impl Row {
     /// Returns the time from the kill until the first survivor installed the new view.
-    fn gone_first(&self) -> f64 {
+    fn first_removal_ms(&self) -> f64 {
         self.gone.0
     }
 
     /// Returns the time from the kill until the last survivor installed the new view.
-    fn gone_last(&self) -> f64 {
+    fn last_removal_ms(&self) -> f64 {
         self.gone.1
     }
 

@@ -61,7 +61,7 @@ pub(super) fn run(before: &Path, after: &Path, tolerance: f64, json: bool) -> Re
 }
 
 fn read(path: &Path) -> Result<Value, Failure> {
-    let wrong = |e: String| Failure::run(format!("{}: {e}", path.display()));
+    let wrong = |e: String| Failure::run(format!("cannot load {}: {e}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|e| wrong(e.to_string()))?;
     let value: Value = serde_json::from_str(&text).map_err(|e| wrong(e.to_string()))?;
     match value["schema"] == 1 && value["median"].is_object() {

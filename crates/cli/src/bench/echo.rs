@@ -3,7 +3,7 @@
 //! those it calls, and reads their replies.
 
 use super::floor::wait;
-use super::load::{Calls, Figures, Instruction, Report, histogram, recorded};
+use super::load::{Calls, Instruction, Measurements, Report, histogram, recorded};
 use super::machine;
 use super::process::send_report;
 use crate::args::{BenchMemberArgs, Transport};
@@ -63,7 +63,7 @@ fn accept(kind: Type, own: &Socket) -> io::Result<Socket> {
     Ok(link)
 }
 
-fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Figures> {
+fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Measurements> {
     // A round trip involves only processes 0 and 1.
     let links = if calls.level.is_some() {
         links
@@ -93,5 +93,5 @@ fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Figures
         }
     }
     let (wall_us, cpu_us) = (began.elapsed().as_micros() as u64, machine::own_us() - cpu);
-    Ok(Figures { wall_us, cpu_us, latency: recorded(&latencies), ..Figures::default() })
+    Ok(Measurements { wall_us, cpu_us, latency: recorded(&latencies), ..Measurements::default() })
 }

@@ -6,7 +6,9 @@
 //! A batch is a sequence of messages. Each has a header of [`FRAME`] bytes: its length, padded to
 //! the size of the protocol headers of a small message.
 
-use super::load::{Figures, HEAD, Instruction, Intake, Report, Round, stamp, stamp_last};
+use super::load::{
+    HEADER_LEN, Instruction, Measurements, Report, Round, RoundVerifier, stamp, stamp_last,
+};
 use super::machine;
 use super::process::send_report;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -24,23 +26,23 @@ pub(super) const BATCH: usize = 60_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A callback that receives the sender's index and a message.
-pub(super) type Take<'a> = dyn FnMut(usize, &[u8]) -> Result<(), String> + 'a;
+pub(super) type OnMessage<'a> = dyn FnMut(usize, &[u8]) -> Result<(), String> + 'a;
 
 /// A set of sockets connected to all other workers.
-pub(super) trait Bare {
+pub(super) trait BareSockets {
     /// Returns whether a batch may be sent now.
     fn can_send(&self) -> bool;
     /// Sends a batch to all workers, including this one.
     fn send(&mut self, batch: &[u8]) -> io::Result<()>;
     /// Receives all available messages. With `wait`, blocks briefly until there is input or
     /// capacity to send.
-    fn receive(&mut self, wait: bool, take: &mut Take<'_>) -> Result<(), String>;
+    fn receive(&mut self, wait: bool, take: &mut OnMessage<'_>) -> Result<(), String>;
     /// Returns the number of losses detected so far.
     fn lost(&self) -> u64;
 }
 
 /// Follows the parent's instructions until it exits.
-pub(super) fn serve<B: Bare>(
+pub(super) fn serve<B: BareSockets>(
     index: usize,
     at: Option<SocketAddr>,
     connect: impl FnOnce(&[SocketAddr]) -> io::Result<B>,
@@ -57,7 +59,8 @@ pub(super) fn serve<B: Bare>(
             }
             Instruction::Call(_) | Instruction::Mix(_) => {}
             Instruction::Go(round) => {
-                let bare = bare.as_mut().ok_or("round started before peer addresses")?;
+                let bare =
+                    bare.as_mut().ok_or("cannot start the round: no peer addresses received")?;
                 send_report(&Report::Done(run_round(index, round, bare)?));
             }
         }
@@ -65,40 +68,46 @@ pub(super) fn serve<B: Bare>(
     Ok(())
 }
 
-fn run_round<B: Bare>(index: usize, round: Round, bare: &mut B) -> Result<Figures, String> {
+fn run_round<B: BareSockets>(
+    index: usize,
+    round: Round,
+    bare: &mut B,
+) -> Result<Measurements, String> {
     let (cpu, lost) = (machine::own_us(), bare.lost());
     let began = Instant::now();
     let end = began + Duration::from_millis(round.for_ms);
-    let mut intake = Intake::new(round)?;
+    let mut verifier = RoundVerifier::new(round)?;
     let mut batch = Batches::new(round);
     let mut sending = index < round.senders;
-    let mut out = vec![0; round.size.max(HEAD)];
+    let mut out = vec![0; round.size.max(HEADER_LEN)];
     let mut last_report = began;
-    while sending || !intake.is_complete() {
+    while sending || !verifier.is_complete() {
         while sending && bare.can_send() {
             sending = batch.fill(end);
             bare.send(&batch.bytes).map_err(|e| e.to_string())?;
         }
         bare.receive(true, &mut |from, message| {
             // Copy the message, as delivery to an application would.
-            let copy = out.get_mut(..message.len()).ok_or("message too long")?;
+            let copy = out
+                .get_mut(..message.len())
+                .ok_or("cannot deliver a message: it exceeds the expected size")?;
             copy.copy_from_slice(message);
-            intake.take(from, copy)
+            verifier.take(from, copy)
         })?;
         if last_report.elapsed() >= PROGRESS_INTERVAL {
             last_report = Instant::now();
-            send_report(&Report::Progress { delivered: intake.delivered });
+            send_report(&Report::Progress { delivered: verifier.delivered });
         }
     }
-    Ok(Figures {
-        delivered: intake.delivered,
-        bytes: intake.bytes,
+    Ok(Measurements {
+        delivered: verifier.delivered,
+        bytes: verifier.bytes,
         wall_us: began.elapsed().as_micros() as u64,
         cpu_us: machine::own_us() - cpu,
         peak_kb: machine::peak_kb(),
-        latency: intake.latency(),
+        latency: verifier.latency(),
         lost: bare.lost() - lost,
-        ..Figures::default()
+        ..Measurements::default()
     })
 }
 
@@ -190,7 +199,8 @@ mod tests {
     fn batches_round_trip() {
         let round =
             Round { number: 1, senders: 1, size: 1000, for_ms: 0, count: Some(100), slow_us: 0 };
-        let (mut batches, mut intake) = (Batches::new(round), Intake::new(round).expect("fits"));
+        let (mut batches, mut verifier) =
+            (Batches::new(round), RoundVerifier::new(round).expect("fits"));
         let mut more = true;
         let mut rest = Vec::new();
         while more {
@@ -199,11 +209,11 @@ mod tests {
             // Split the batch into chunks, as a TCP stream would.
             for piece in batches.bytes.chunks(777) {
                 rest.extend_from_slice(piece);
-                let taken = split(&rest, |m| intake.take(0, m)).expect("in order");
+                let taken = split(&rest, |m| verifier.take(0, m)).expect("in order");
                 rest.drain(..taken);
             }
         }
-        assert!(intake.is_complete() && rest.is_empty());
-        assert_eq!(intake.delivered, 100);
+        assert!(verifier.is_complete() && rest.is_empty());
+        assert_eq!(verifier.delivered, 100);
     }
 }

@@ -2,7 +2,7 @@
 //! batch is sent once the previous one has been written to all receivers.
 
 use super::floor;
-use super::floor::{BATCH, Bare, Take, split};
+use super::floor::{BATCH, BareSockets, OnMessage, split};
 use crate::args::BenchMemberArgs;
 use std::io;
 use std::io::{ErrorKind, Read, Write};
@@ -82,7 +82,7 @@ impl Peer {
     }
 
     /// Reads at most one buffer, for fairness between peers. Returns whether anything was read.
-    fn receive(&mut self, buffer: &mut [u8], take: &mut Take<'_>) -> Result<bool, String> {
+    fn receive(&mut self, buffer: &mut [u8], take: &mut OnMessage<'_>) -> Result<bool, String> {
         let n = match self.stream.read(buffer) {
             Ok(0) => return Err(format!("process {} disconnected", self.index)),
             Ok(n) => n,
@@ -106,7 +106,7 @@ impl Peer {
     }
 }
 
-impl Bare for Tcp {
+impl BareSockets for Tcp {
     fn can_send(&self) -> bool {
         self.looped && self.peers.iter().all(|p| p.written == self.batch.len())
     }
@@ -119,7 +119,7 @@ impl Bare for Tcp {
         self.write().map(|_| ())
     }
 
-    fn receive(&mut self, wait: bool, take: &mut Take<'_>) -> Result<(), String> {
+    fn receive(&mut self, wait: bool, take: &mut OnMessage<'_>) -> Result<(), String> {
         let mut any = self.write().map_err(|e| e.to_string())?;
         if !self.looped {
             self.looped = true;

@@ -2,7 +2,7 @@
 //! they have consumed, so that no socket buffer overflows.
 
 use super::floor;
-use super::floor::{BATCH, Bare, FRAME, Take, split};
+use super::floor::{BATCH, BareSockets, FRAME, OnMessage, split};
 use crate::args::BenchMemberArgs;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -15,7 +15,7 @@ const BUFFER: usize = 4 << 20;
 const OVERHEAD: u64 = 3;
 /// Size of the datagram header in bytes. It holds the sender's index and its count of bytes sent so
 /// far.
-const HEAD: usize = 10;
+const HEADER_LEN: usize = 10;
 
 /// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
@@ -88,12 +88,12 @@ impl Udp {
             consumed: vec![0; nodes],
             acked: vec![0; nodes],
             lost: 0,
-            datagram: Vec::with_capacity(HEAD + BATCH + FRAME),
+            datagram: Vec::with_capacity(HEADER_LEN + BATCH + FRAME),
             buffer: vec![0; 1 << 16],
         })
     }
 
-    fn receive_all(&mut self, take: &mut Take<'_>) -> Result<bool, String> {
+    fn receive_all(&mut self, take: &mut OnMessage<'_>) -> Result<bool, String> {
         let mut any = false;
         loop {
             let n = match self.all.recv(&mut self.buffer) {
@@ -103,7 +103,9 @@ impl Udp {
             };
             any = true;
             let datagram = &self.buffer[..n];
-            let Some((head, messages)) = datagram.split_first_chunk::<HEAD>() else { continue };
+            let Some((head, messages)) = datagram.split_first_chunk::<HEADER_LEN>() else {
+                continue;
+            };
             let (from, before) = read_head(head);
             let Some(consumed) = self.consumed.get_mut(from) else { continue };
             self.lost += u64::from(before != *consumed);
@@ -128,7 +130,7 @@ impl Udp {
     fn receive_own(&mut self) -> Result<bool, String> {
         let mut any = false;
         loop {
-            let mut ack = [0; HEAD];
+            let mut ack = [0; HEADER_LEN];
             match self.own.recv(&mut ack) {
                 Ok(_) => any = true,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(any),
@@ -142,19 +144,19 @@ impl Udp {
     }
 }
 
-fn head(index: usize, bytes: u64) -> [u8; HEAD] {
-    let mut head = [0; HEAD];
+fn head(index: usize, bytes: u64) -> [u8; HEADER_LEN] {
+    let mut head = [0; HEADER_LEN];
     head[..2].copy_from_slice(&(index as u16).to_be_bytes());
     head[2..].copy_from_slice(&bytes.to_be_bytes());
     head
 }
 
-fn read_head(head: &[u8; HEAD]) -> (usize, u64) {
+fn read_head(head: &[u8; HEADER_LEN]) -> (usize, u64) {
     let [a, b, bytes @ ..] = *head;
     (usize::from(u16::from_be_bytes([a, b])), u64::from_be_bytes(bytes))
 }
 
-impl Bare for Udp {
+impl BareSockets for Udp {
     fn can_send(&self) -> bool {
         let slowest = self.acked_by_peer.iter().min().copied().unwrap_or(0);
         self.sent - slowest < self.window
@@ -176,7 +178,7 @@ impl Bare for Udp {
         }
     }
 
-    fn receive(&mut self, wait: bool, take: &mut Take<'_>) -> Result<(), String> {
+    fn receive(&mut self, wait: bool, take: &mut OnMessage<'_>) -> Result<(), String> {
         let any = self.receive_all(take)? | self.receive_own()?;
         if !any && wait {
             floor::wait([&self.all, &self.own].into_iter(), std::iter::empty())

@@ -15,8 +15,9 @@ pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {
     let late = |_| {
         Failure::run(format!("{} members have no common view after {READY_TIMEOUT:?}", a.nodes))
     };
-    let members =
-        tokio::time::timeout(READY_TIMEOUT, form(usize::from(a.nodes))).await.map_err(late)??;
+    let members = tokio::time::timeout(READY_TIMEOUT, form_cluster(usize::from(a.nodes)))
+        .await
+        .map_err(late)??;
     let formed = began.elapsed().as_secs_f64() * 1e3;
     let (cpu, began) = (machine::own_us(), Instant::now());
     tokio::time::sleep(a.time).await;
@@ -39,7 +40,7 @@ pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {
 }
 
 /// Joins the members one at a time and waits until all have the full view.
-async fn form(nodes: usize) -> Result<Vec<Channel>, Failure> {
+async fn form_cluster(nodes: usize) -> Result<Vec<Channel>, Failure> {
     let mut members = Vec::new();
     for n in 0..nodes {
         let joined =

@@ -1,7 +1,7 @@
 //! The worker process of `rpc`: a member that invokes and serves two methods. `get` returns a
 //! payload and `put` accepts one. Nothing is stored, since only the messaging cost is measured.
 
-use super::load::{Figures, Instruction, Mix, Report, histogram, recorded};
+use super::load::{Instruction, Measurements, Mix, Report, histogram, recorded};
 use super::machine;
 use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
@@ -53,7 +53,7 @@ async fn run_round(
     mix: Mix,
     members: &[Address],
     rpc: &Dispatcher,
-) -> Result<Figures, String> {
+) -> Result<Measurements, String> {
     let (cpu, began) = (machine::own_us(), Instant::now());
     let callers = if index < mix.clients { usize::from(mix.callers) } else { 0 };
     let end = began + Duration::from_millis(mix.for_ms);
@@ -71,14 +71,14 @@ async fn run_round(
         tokio::time::sleep_until(end.into()).await;
     }
     let all = all.lock().map_err(|e| e.to_string())?;
-    Ok(Figures {
+    Ok(Measurements {
         delivered: all.reads.len() + all.writes.len(),
         wall_us: began.elapsed().as_micros() as u64,
         cpu_us: machine::own_us() - cpu,
         peak_kb: machine::peak_kb(),
         latency: recorded(&all.reads),
         writes: recorded(&all.writes),
-        ..Figures::default()
+        ..Measurements::default()
     })
 }
 

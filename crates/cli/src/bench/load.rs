@@ -12,13 +12,13 @@ use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Length of the header of every message, in bytes.
-pub(super) const HEAD: usize = 16;
+pub(super) const HEADER_LEN: usize = 16;
 /// Sampling interval for timestamps; reading the clock for every message would distort the result.
 const STAMP_EVERY: u64 = 64;
 /// Marks a sender's final message, whose sequence number is the count of preceding messages.
-const LAST: u64 = 1 << 63;
+const LAST_FLAG: u64 = 1 << 63;
 const ROUND_SHIFT: u32 = 48;
-const NUMBER: u64 = (1 << ROUND_SHIFT) - 1;
+const SEQNO_MASK: u64 = (1 << ROUND_SHIFT) - 1;
 
 /// The parameters of one multicast round.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -100,7 +100,7 @@ pub(super) enum Report {
     /// The number of messages received so far in this round.
     Progress { delivered: u64 },
     /// The process completed the round.
-    Done(Figures),
+    Done(Measurements),
     /// The process failed.
     Failed { reason: String },
     /// The process exited.
@@ -109,7 +109,7 @@ pub(super) enum Report {
 
 /// The measurements of one process in one round.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Figures {
+pub(super) struct Measurements {
     /// The number of messages received, including loopback, or of calls completed.
     pub(super) delivered: u64,
     /// The number of bytes received.
@@ -134,7 +134,7 @@ pub(super) struct Figures {
     pub(super) datagrams_sent: u64,
     /// The time spent blocked on credit, in milliseconds.
     pub(super) blocked_ms: u64,
-    /// The number of turns of the member's event loop.
+    /// The number of iterations (turns) of the member's event loop.
     pub(super) turns: u64,
     /// The number of socket polls, reads and writes.
     #[serde(default)]
@@ -175,18 +175,18 @@ fn content(number: u64, at: usize) -> u8 {
 }
 
 fn is_intact(message: &[u8], number: u64) -> bool {
-    let bytes = message[HEAD..].iter().enumerate();
-    bytes.fold(0, |wrong, (i, b)| wrong | b ^ content(number, HEAD + i)) == 0
+    let bytes = message[HEADER_LEN..].iter().enumerate();
+    bytes.fold(0, |wrong, (i, b)| wrong | b ^ content(number, HEADER_LEN + i)) == 0
 }
 
 /// Writes the final message, which follows `count` data messages.
 pub(super) fn stamp_last(head: &mut [u8], round: u16, count: u64) {
-    write(head, LAST | u64::from(round) << ROUND_SHIFT | count, 0);
+    write(head, LAST_FLAG | u64::from(round) << ROUND_SHIFT | count, 0);
 }
 
 fn write(head: &mut [u8], first: u64, second: u64) {
     head[..8].copy_from_slice(&first.to_be_bytes());
-    head[8..HEAD].copy_from_slice(&second.to_be_bytes());
+    head[8..HEADER_LEN].copy_from_slice(&second.to_be_bytes());
 }
 
 /// The receive state for one sender.
@@ -198,7 +198,7 @@ struct Stream {
 
 /// Verifies and counts the messages received in a round.
 #[derive(Debug)]
-pub(super) struct Intake {
+pub(super) struct RoundVerifier {
     round: Round,
     streams: Vec<Stream>,
     over: usize,
@@ -208,7 +208,7 @@ pub(super) struct Intake {
     latency: hdrhistogram::Histogram<u64>,
 }
 
-impl Intake {
+impl RoundVerifier {
     pub(super) fn new(round: Round) -> Result<Self, String> {
         let latency = histogram().ok_or("cannot allocate the latency histogram")?;
         let streams = vec![Stream::default(); round.senders];
@@ -221,7 +221,7 @@ impl Intake {
             return Err(format!("message too short: {} bytes", message.len()));
         };
         let first = u64::from_be_bytes(*first);
-        let round = ((first & !LAST) >> ROUND_SHIFT) as u16;
+        let round = ((first & !LAST_FLAG) >> ROUND_SHIFT) as u16;
         if round != self.round.number {
             return Err(format!(
                 "message from round {round} received in round {}",
@@ -231,14 +231,14 @@ impl Intake {
         let Some(stream) = self.streams.get_mut(from) else {
             return Err(format!("message from process {from}, which is not a sender"));
         };
-        let number = first & NUMBER;
+        let number = first & SEQNO_MASK;
         if number != stream.next || stream.over {
             return Err(format!(
                 "got message {number} from process {from}, expected {}",
                 stream.next
             ));
         }
-        if first & LAST != 0 {
+        if first & LAST_FLAG != 0 {
             stream.over = true;
             self.over += 1;
             return Ok(());
@@ -276,43 +276,43 @@ mod tests {
     const ROUND: Round =
         Round { number: 3, senders: 2, size: 16, for_ms: 0, count: Some(2), slow_us: 0 };
 
-    fn message(round: u16, number: u64) -> [u8; HEAD] {
-        let mut m = [0; HEAD];
+    fn message(round: u16, number: u64) -> [u8; HEADER_LEN] {
+        let mut m = [0; HEADER_LEN];
         stamp(&mut m, round, number);
         m
     }
 
-    fn last(count: u64) -> [u8; HEAD] {
-        let mut m = [0; HEAD];
+    fn last(count: u64) -> [u8; HEADER_LEN] {
+        let mut m = [0; HEADER_LEN];
         stamp_last(&mut m, ROUND.number, count);
         m
     }
 
     #[test]
     fn round_completes_when_all_senders_finish() {
-        let mut intake = Intake::new(ROUND).expect("fits");
+        let mut verifier = RoundVerifier::new(ROUND).expect("fits");
         for from in 0..2 {
             for number in 0..2 {
-                intake.take(from, &message(3, number)).expect("in order");
+                verifier.take(from, &message(3, number)).expect("in order");
             }
-            assert!(!intake.is_complete());
-            intake.take(from, &last(2)).expect("in order");
+            assert!(!verifier.is_complete());
+            verifier.take(from, &last(2)).expect("in order");
         }
-        assert!(intake.is_complete());
-        assert_eq!((intake.delivered, intake.bytes), (4, 64));
-        assert_eq!(intake.latency().iter().map(|(_, n)| n).sum::<u64>(), 2, "the first of each");
+        assert!(verifier.is_complete());
+        assert_eq!((verifier.delivered, verifier.bytes), (4, 64));
+        assert_eq!(verifier.latency().iter().map(|(_, n)| n).sum::<u64>(), 2, "the first of each");
     }
 
     #[test]
     fn order_hash_identifies_the_interleaving() {
         let order = |senders: [usize; 4]| {
-            let mut intake = Intake::new(ROUND).expect("fits");
+            let mut verifier = RoundVerifier::new(ROUND).expect("fits");
             let mut next = [0; 2];
             for from in senders {
-                intake.take(from, &message(3, next[from])).expect("in order");
+                verifier.take(from, &message(3, next[from])).expect("in order");
                 next[from] += 1;
             }
-            intake.order
+            verifier.order
         };
         assert_eq!(order([0, 1, 1, 0]), order([0, 1, 1, 0]));
         assert_ne!(order([0, 1, 1, 0]), order([0, 1, 0, 1]));
@@ -322,7 +322,8 @@ mod tests {
     fn corruption_and_wrong_length_are_detected() {
         let mut m = [0; 40];
         stamp(&mut m, 3, 0);
-        let take = |m: &[u8]| Intake::new(Round { size: 40, ..ROUND }).expect("fits").take(0, m);
+        let take =
+            |m: &[u8]| RoundVerifier::new(Round { size: 40, ..ROUND }).expect("fits").take(0, m);
         assert!(take(&m).is_ok() && take(&m[..39]).is_err());
         m[39] ^= 1;
         assert!(take(&m).is_err());
@@ -330,14 +331,14 @@ mod tests {
 
     #[test]
     fn gaps_duplicates_and_wrong_rounds_are_detected() {
-        let mut intake = Intake::new(ROUND).expect("fits");
-        intake.take(0, &message(3, 0)).expect("in order");
+        let mut verifier = RoundVerifier::new(ROUND).expect("fits");
+        verifier.take(0, &message(3, 0)).expect("in order");
         let wrong =
             [(0, message(3, 0)), (0, message(3, 2)), (0, message(2, 1)), (2, message(3, 0))];
         for (from, m) in wrong {
-            assert!(intake.take(from, &m).is_err());
+            assert!(verifier.take(from, &m).is_err());
         }
-        assert!(intake.take(0, &last(2)).is_err(), "one is missing");
-        assert!(intake.take(0, &[1; 7]).is_err(), "too short");
+        assert!(verifier.take(0, &last(2)).is_err(), "one is missing");
+        assert!(verifier.take(0, &[1; 7]).is_err(), "too short");
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn busy_us() -> Option<u64> {
 
 /// Waits up to five seconds for the machine to become idle. A JVM keeps compiling and collecting
 /// garbage after its round, which would distort the next measurement.
-pub(super) async fn quiet() {
+pub(super) async fn wait_until_idle() {
     const SAMPLE: Duration = Duration::from_millis(100);
     for _ in 0..50 {
         let before = busy_us();

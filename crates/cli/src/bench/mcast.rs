@@ -1,6 +1,6 @@
 //! The parent process of `mcast`: starts the rounds and aggregates the results.
 
-use super::load::{Figures, Instruction, Report, Round};
+use super::load::{Instruction, Measurements, Report, Round};
 use super::result::{Measured, Outcome};
 use super::team::Team;
 use super::{java, machine, team};
@@ -104,7 +104,7 @@ async fn run_round(team: &mut Team, round: Round, timeout: Duration) -> Result<M
     let dropped = machine::dropped_by_sockets();
     let busy = machine::busy_us();
     team.instruct(&Instruction::Go(round)).await;
-    let mut done: BTreeMap<usize, Figures> = BTreeMap::new();
+    let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     let mut delivered = BTreeMap::new();
     let mut end = Instant::now() + timeout;
     while done.len() < team.processes.len() {
@@ -129,7 +129,7 @@ async fn run_round(team: &mut Team, round: Round, timeout: Duration) -> Result<M
     }
     let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
     let dropped = machine::dropped_by_sockets() - dropped;
-    team.rest().await;
+    team.wait_for_idle_jvms().await;
     Ok(Measured { figures: done.into_values().collect(), busy_us: busy, dropped })
 }
 

@@ -1,10 +1,10 @@
 //! The worker process of `mcast`: a member that joins, waits for the others, then sends and
 //! receives multicasts in rounds.
 
-use super::load::{Figures, Instruction, Intake, Report, Round, stamp, stamp_last};
+use super::load::{Instruction, Measurements, Report, Round, RoundVerifier, stamp, stamp_last};
 use super::machine;
 use super::process::{instructions, send_report};
-use super::team::in_order;
+use super::team::with_order;
 use crate::args::{BenchMemberArgs, Transport};
 use crate::{join, members};
 use bytes::{Bytes, BytesMut};
@@ -48,7 +48,7 @@ pub(super) fn builder(a: &BenchMemberArgs) -> Result<ChannelBuilder, String> {
     let config = join::config(a.transport, &hosts, &a.stack);
     let config = config.map_err(|f| f.message().to_owned())?;
     let config = with_loss(config, a).map_err(|e| e.to_string())?;
-    let config = in_order(config, a.order).map_err(|e| e.to_string())?;
+    let config = with_order(config, a.order).map_err(|e| e.to_string())?;
     Ok(Channel::builder(config).name(name(a.index)))
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn await_members(
     events: &mut Events,
 ) -> Result<Vec<Address>, String> {
     while ch.view().members().len() < n {
-        events.next().await.ok_or("the channel closed")?;
+        events.next().await.ok_or("cannot wait for members: the channel closed")?;
     }
     let mut addresses = Vec::new();
     for i in 0..n {
@@ -88,31 +88,31 @@ async fn run_round(
     members: &[Address],
     ch: &Channel,
     events: &mut Events,
-) -> Result<Figures, String> {
+) -> Result<Measurements, String> {
     let before = retransmissions(ch).await;
     let (cpu, stats) = (machine::own_us(), ch.stats());
     let began = Instant::now();
     let sending = tokio::spawn(send(index < round.senders, round, ch.clone()));
     let slow = if index + 1 == members.len() { round.slow_us } else { 0 };
-    let intake = receive(round, slow, members, ch, events).await?;
+    let verifier = receive(round, slow, members, ch, events).await?;
     let wall = began.elapsed();
     sending.await.map_err(|e| e.to_string())??;
     let cpu = machine::own_us() - cpu;
     let now = ch.stats();
-    Ok(Figures {
-        delivered: intake.delivered,
-        bytes: intake.bytes,
-        order: intake.order,
+    Ok(Measurements {
+        delivered: verifier.delivered,
+        bytes: verifier.bytes,
+        order: verifier.order,
         wall_us: wall.as_micros() as u64,
         cpu_us: cpu,
         peak_kb: machine::peak_kb(),
-        latency: intake.latency(),
+        latency: verifier.latency(),
         retransmitted: retransmissions(ch).await.saturating_sub(before),
         datagrams_sent: now.datagrams_sent - stats.datagrams_sent,
         blocked_ms: (now.blocked_on_credits - stats.blocked_on_credits).as_millis() as u64,
         turns: now.turns - stats.turns,
         system_calls: now.system_calls - stats.system_calls,
-        ..Figures::default()
+        ..Measurements::default()
     })
 }
 
@@ -168,13 +168,13 @@ async fn receive(
     members: &[Address],
     ch: &Channel,
     events: &mut Events,
-) -> Result<Intake, String> {
-    let mut intake = Intake::new(round)?;
+) -> Result<RoundVerifier, String> {
+    let mut verifier = RoundVerifier::new(round)?;
     let mut last_report = Instant::now();
     let mut batch = Vec::with_capacity(BATCH);
-    while !intake.is_complete() {
+    while !verifier.is_complete() {
         if events.next_batch(&mut batch, BATCH).await == 0 {
-            return Err("the channel closed".to_owned());
+            return Err("cannot finish the round: the channel closed".to_owned());
         }
         for event in batch.drain(..) {
             match event {
@@ -182,7 +182,7 @@ async fn receive(
                     let from = m.source();
                     let from = members.iter().position(|a| Some(*a) == from);
                     let from = from.ok_or("message from a non-member")?;
-                    intake.take(from, m.bytes().map_or(&[], |b| b))?;
+                    verifier.take(from, m.bytes().map_or(&[], |b| b))?;
                 }
                 // Views from the startup phase are still queued, so check the current view instead
                 // of the event's.
@@ -200,8 +200,8 @@ async fn receive(
         }
         if last_report.elapsed() >= PROGRESS_INTERVAL {
             last_report = Instant::now();
-            send_report(&Report::Progress { delivered: intake.delivered });
+            send_report(&Report::Progress { delivered: verifier.delivered });
         }
     }
-    Ok(intake)
+    Ok(verifier)
 }

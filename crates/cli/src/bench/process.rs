@@ -109,7 +109,9 @@ impl Process {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(Failure::run(format!("process {number} has no pipes")));
+            return Err(Failure::run(format!(
+                "cannot start process {number}: failed to capture its stdin or stdout"
+            )));
         };
         tokio::spawn(async move {
             let mut lines = BufReader::new(stdout).lines();

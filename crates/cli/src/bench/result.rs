@@ -2,7 +2,7 @@
 
 use super::baseline;
 use super::baseline::Named;
-use super::load::{Figures, histogram};
+use super::load::{Measurements, histogram};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The raw measurements of one round.
 #[derive(Debug)]
 pub(super) struct Measured {
-    pub(super) figures: Vec<Figures>,
+    pub(super) figures: Vec<Measurements>,
     /// The CPU time of the whole machine, in microseconds.
     pub(super) busy_us: Option<u64>,
     /// The number of datagrams dropped because a receive buffer was full.
@@ -45,8 +45,8 @@ const PERCENTILES: [f64; 4] = [50.0, 99.0, 99.9, 100.0];
 
 impl Row {
     fn new(m: &Measured) -> Self {
-        let sum = |f: fn(&Figures) -> u64| m.figures.iter().map(f).sum::<u64>();
-        let max_of = |f: fn(&Figures) -> u64| m.figures.iter().map(f).max().unwrap_or(0);
+        let sum = |f: fn(&Measurements) -> u64| m.figures.iter().map(f).sum::<u64>();
+        let max_of = |f: fn(&Measurements) -> u64| m.figures.iter().map(f).max().unwrap_or(0);
         let delivered = sum(|f| f.delivered);
         let each = |us: u64| us as f64 / delivered.max(1) as f64;
         let wall_s = max_of(|f| f.wall_us) as f64 / 1e6;
@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn ratio_is_median_of_per_round_ratios() {
-        let figures = |delivered, wall_us| Figures { delivered, wall_us, ..Figures::default() };
+        let figures =
+            |delivered, wall_us| Measurements { delivered, wall_us, ..Measurements::default() };
         let measured = |delivered, busy| Measured {
             figures: vec![figures(delivered, 1_000_000); 2],
             busy_us: Some(busy),

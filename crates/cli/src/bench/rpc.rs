@@ -1,7 +1,7 @@
 //! The parent process of `rpc`.
 
 use super::baseline::Named;
-use super::load::{Figures, Instruction, Mix, Report};
+use super::load::{Instruction, Measurements, Mix, Report};
 use super::result::{median, percentiles};
 use super::team::Team;
 use super::{baseline, java, machine, team};
@@ -84,7 +84,7 @@ async fn round(team: &mut Team, a: &RpcArgs, time: Duration) -> Result<Row, Fail
     };
     let busy = machine::busy_us();
     team.instruct(&Instruction::Mix(mix)).await;
-    let mut done: BTreeMap<usize, Figures> = BTreeMap::new();
+    let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     // A call that times out fails in its own process; this deadline covers a process that hangs.
     let end = Instant::now() + time + a.team.timeout * 2;
     while done.len() < team.processes.len() {
@@ -94,14 +94,14 @@ async fn round(team: &mut Team, a: &RpcArgs, time: Duration) -> Result<Row, Fail
         }
     }
     let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
-    team.rest().await;
+    team.wait_for_idle_jvms().await;
     Ok(Row::new(&done.into_values().collect::<Vec<_>>(), mix.clients, busy))
 }
 
 impl Row {
-    fn new(figures: &[Figures], clients: usize, busy_us: Option<u64>) -> Self {
-        let sum = |f: fn(&Figures) -> u64| figures.iter().map(f).sum::<u64>();
-        let max_of = |f: fn(&Figures) -> u64| figures.iter().map(f).max().unwrap_or(0);
+    fn new(figures: &[Measurements], clients: usize, busy_us: Option<u64>) -> Self {
+        let sum = |f: fn(&Measurements) -> u64| figures.iter().map(f).sum::<u64>();
+        let max_of = |f: fn(&Measurements) -> u64| figures.iter().map(f).max().unwrap_or(0);
         let calls = sum(|f| f.delivered);
         let each = |us: u64| us as f64 / calls.max(1) as f64;
         let wall_s = max_of(|f| f.wall_us) as f64 / 1e6;

@@ -9,39 +9,39 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 /// A workload, which is one row of the table.
-pub(super) struct Load {
+pub(super) struct Workload {
     name: String,
     target: &'static str,
     args: Vec<String>,
-    shown: Shown,
+    shown: Metrics,
 }
 
 /// The metrics shown for a workload: the name in its result, and a template in which `#` is the
 /// value.
-type Shown = &'static [(&'static str, &'static str)];
+type Metrics = &'static [(&'static str, &'static str)];
 
-const RATES: Shown =
+const RATES: Metrics =
     &[("msgs_per_s", "#/s"), ("cpu_us_per_delivery_members", "# us"), ("peak_mb", "# MB")];
-const TROUBLE: Shown = &[
+const OVERLOAD: Metrics = &[
     ("msgs_per_s", "#/s"),
     ("retransmitted", "# retransmitted"),
     ("datagrams_dropped", "# datagrams dropped"),
 ];
-const LATENCY: Shown = &[("latency_p50_us", "p50 # us"), ("latency_p99_us", "p99 # us")];
-const CRASH: Shown = &[("last_ms", "# ms")];
-const JOIN: Shown = &[("last_ms", "# ms"), ("alone_ms", "alone # ms")];
-const CALLS: Shown = &[("calls_per_s", "#/s")];
-const WRITES: Shown = &[("write_p50_us", "p50 # us"), ("write_p99_us", "p99 # us")];
-const REST: Shown =
+const LATENCY: Metrics = &[("latency_p50_us", "p50 # us"), ("latency_p99_us", "p99 # us")];
+const CRASH: Metrics = &[("last_ms", "# ms")];
+const JOIN: Metrics = &[("last_ms", "# ms"), ("alone_ms", "alone # ms")];
+const CALLS: Metrics = &[("calls_per_s", "#/s")];
+const WRITES: Metrics = &[("write_p50_us", "p50 # us"), ("write_p99_us", "p99 # us")];
+const IDLE: Metrics =
     &[("formed_ms", "formed in # ms"), ("cpu_percent", "# % CPU"), ("peak_mb", "# MB")];
 
-fn load(name: impl Into<String>, target: &'static str, shown: Shown, args: &str) -> Load {
+fn load(name: impl Into<String>, target: &'static str, shown: Metrics, args: &str) -> Workload {
     let args = args.split_whitespace().map(str::to_owned).collect();
-    Load { name: name.into(), target, args, shown }
+    Workload { name: name.into(), target, args, shown }
 }
 
 /// Returns the workloads that have performance targets.
-pub(super) fn targets(a: &TableArgs) -> Vec<Load> {
+pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
     let java = if a.peer == Some(Implementation::Java) { " --peer java" } else { "" };
     let rounds = format!("--rounds {}", a.rounds);
     let timed = format!("--time {}ms {rounds}", a.time.as_millis());
@@ -82,7 +82,7 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Load> {
         all.push(load(
             format!("{n} at rest in one process"),
             target,
-            REST,
+            IDLE,
             &format!("idle --nodes {n}"),
         ));
     }
@@ -90,13 +90,13 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Load> {
 }
 
 /// Returns the overload workloads.
-pub(super) fn overload(a: &TableArgs) -> Vec<Load> {
+pub(super) fn overload(a: &TableArgs) -> Vec<Workload> {
     let (millis, rounds) = (a.time.as_millis(), a.rounds);
     let mut all = Vec::new();
     for t in ["udp", "tcp"] {
         let mut add = |name: &str, target, more: &str| {
             let args = format!("mcast --transport {t} --rounds {rounds} {more}");
-            all.push(load(format!("{name}, {t}"), target, TROUBLE, &args));
+            all.push(load(format!("{name}, {t}"), target, OVERLOAD, &args));
         };
         let timed = |more: &str| format!("{more} --time {millis}ms");
         let flood = "--senders 1 --size 64 --count 600000 --warm-up 0";
@@ -114,9 +114,9 @@ pub(super) fn overload(a: &TableArgs) -> Vec<Load> {
 }
 
 /// Runs all workloads. A failed workload gets a row too, and makes the command fail at the end.
-pub(super) async fn run(loads: &[Load], a: &TableArgs, json: bool) -> Result<(), Failure> {
-    let only = |l: &&Load| a.only.as_ref().is_none_or(|text| l.name.contains(text.as_str()));
-    let loads: Vec<&Load> = loads.iter().filter(only).collect();
+pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result<(), Failure> {
+    let only = |l: &&Workload| a.only.as_ref().is_none_or(|text| l.name.contains(text.as_str()));
+    let loads: Vec<&Workload> = loads.iter().filter(only).collect();
     if loads.is_empty() {
         return Err(Failure::usage("--only: no workload name contains this text"));
     }
@@ -154,7 +154,7 @@ pub(super) async fn run(loads: &[Load], a: &TableArgs, json: bool) -> Result<(),
 }
 
 /// Runs a workload in a child process, which is killed if the future is dropped.
-async fn measure(load: &Load) -> Result<Value, String> {
+async fn measure(load: &Workload) -> Result<Value, String> {
     let me = std::env::current_exe().map_err(|e| e.to_string())?;
     let mut command = Command::new(me);
     command.args(["--json", "bench"]).args(&load.args).stdin(Stdio::null()).kill_on_drop(true);
@@ -177,7 +177,7 @@ fn dash() -> String {
 }
 
 /// Returns the cells for rgroups, bare sockets and JGroups.
-fn cells(shown: Shown, r: &Value) -> [String; 3] {
+fn cells(shown: Metrics, r: &Value) -> [String; 3] {
     ["median", "floor", "java"].map(|column| {
         let figures = shown.iter().filter_map(|(name, form)| {
             let text = form.replace('#', &short(r[column][name].as_f64()?));

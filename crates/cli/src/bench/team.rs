@@ -31,11 +31,11 @@ pub(super) fn check(a: &TeamArgs) -> Result<(), Failure> {
             .hint("use --transport udp or tcp"));
     }
     let config = join::config(a.transport, &[], &a.stack)?;
-    in_order(config, a.order).map(|_| ()).map_err(|e| Failure::config_error(&e))
+    with_order(config, a.order).map(|_| ()).map_err(|e| Failure::config_error(&e))
 }
 
 /// Adds the protocols required for `order` to the stack.
-pub(super) fn in_order(config: Config, order: MulticastOrder) -> Result<Config, ConfigError> {
+pub(super) fn with_order(config: Config, order: MulticastOrder) -> Result<Config, ConfigError> {
     match order {
         MulticastOrder::Total => config.with_total_order(),
         MulticastOrder::Uniform => config.with_uniform_order(),
@@ -107,9 +107,9 @@ impl Team {
     }
 
     /// Waits after a round until background work of the JVMs has finished.
-    pub(super) async fn rest(&self) {
+    pub(super) async fn wait_for_idle_jvms(&self) {
         if self.spec.peer == Peer::Java {
-            super::machine::quiet().await;
+            super::machine::wait_until_idle().await;
         }
     }
 
@@ -191,7 +191,7 @@ fn free_ports(n: usize) -> Result<Vec<SocketAddr>, Failure> {
     let bind = |port| TcpListener::bind(here(port));
     for _ in 0..100 {
         let any = bind(0).and_then(|l| l.local_addr());
-        let first = any.map_err(|e| Failure::run(format!("no free port: {e}")))?.port();
+        let first = any.map_err(|e| Failure::run(format!("cannot find a free port: {e}")))?.port();
         let Some(last) = first.checked_add(n as u16) else { continue };
         // Hold all ports together to verify that they are free at the same time.
         let listeners: Result<Vec<_>, _> = (first..last).map(bind).collect();

@@ -21,7 +21,7 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
                     send_report(&Report::View { members: v.members().len(), at: clock() });
                 }
                 Some(_) => {}
-                None => return Err("the channel closed".to_owned()),
+                None => return Err("cannot watch views: the channel closed".to_owned()),
             },
             instruction = instructions.recv() => match instruction {
                 Some(_) => {}

@@ -128,11 +128,11 @@ fn other_version(bytes: &Bytes) -> Option<Frame> {
 
 /// Decodes a diagnostics request: a line of text, optionally preceded by a passcode digest.
 pub(crate) fn probe_request(bytes: &[u8]) -> Option<Item> {
-    if let Some(text) = words(bytes) {
+    if let Some(text) = printable_text(bytes) {
         return Some(Item::ProbeRequest { passcode: false, text });
     }
     let (prefix, rest) = bytes.split_at_checked(PASSCODE_PREFIX)?;
-    let text = words(rest)?;
+    let text = printable_text(rest)?;
     (prefix[16..20] == [0, 0, 0, 20]).then_some(Item::ProbeRequest { passcode: true, text })
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn probe_response(bytes: &[u8]) -> Option<String> {
     (named && has_entry).then(|| text.to_owned())
 }
 
-fn words(bytes: &[u8]) -> Option<String> {
+fn printable_text(bytes: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(bytes).ok()?.trim();
     let printable = !text.is_empty() && text.chars().all(|c| !c.is_control() || c == '\n');
     printable.then(|| text.to_owned())

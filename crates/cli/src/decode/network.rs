@@ -61,7 +61,7 @@ pub(crate) struct Segment {
 type FragmentKey = (IpAddr, IpAddr, u8, u32);
 
 #[derive(Debug, Default)]
-struct Parts {
+struct Reassembly {
     /// The fragments, by byte offset.
     parts: BTreeMap<usize, Bytes>,
     /// The total length, known once the last fragment has arrived.
@@ -71,7 +71,7 @@ struct Parts {
 /// Reassembles IP fragments.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
-    fragments: BTreeMap<FragmentKey, Parts>,
+    fragments: BTreeMap<FragmentKey, Reassembly>,
 }
 
 /// Maximum number of incomplete datagrams. More indicate a lossy capture, and pending ones are
@@ -154,7 +154,7 @@ impl Network {
 
     /// Returns the source, destination and received byte count of each incomplete datagram.
     pub(crate) fn incomplete(&self) -> impl Iterator<Item = (IpAddr, IpAddr, usize)> {
-        let size = |p: &Parts| p.parts.values().map(Bytes::len).sum();
+        let size = |p: &Reassembly| p.parts.values().map(Bytes::len).sum();
         self.fragments.iter().map(move |((src, dst, ..), p)| (*src, *dst, size(p)))
     }
 }

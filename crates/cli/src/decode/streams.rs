@@ -155,7 +155,7 @@ impl Direction {
         let Some((seq, _)) = self.waiting.first() else { return };
         let hole = seq.wrapping_sub(self.next) as usize;
         self.next = *seq;
-        self.reader.lose(hole, decoded);
+        self.reader.skip_missing_bytes(hole, decoded);
         self.drain(decoded);
     }
 
@@ -233,7 +233,7 @@ impl Reader {
         }
     }
 
-    fn lose(&mut self, hole: usize, decoded: &mut Items) {
+    fn skip_missing_bytes(&mut self, hole: usize, decoded: &mut Items) {
         let why = "missing in the capture";
         decoded.push(Err(Unread { bytes: hole, why }));
         match self {

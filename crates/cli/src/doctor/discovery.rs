@@ -120,7 +120,7 @@ impl Observed {
             Ok(frame) => frame,
             Err(e) => {
                 match e.kind {
-                    DecodeErrorKind::Version(v) if plausible(v, flags) => {
+                    DecodeErrorKind::Version(v) if looks_like_jgroups(v, flags) => {
                         self.foreign_versions.entry(v).or_default().note(from);
                     }
                     _ => self.garbage.note(from),
@@ -189,6 +189,6 @@ impl Observed {
 
 /// Returns whether the version and flags could belong to a past or future JGroups release, as
 /// opposed to unrelated traffic.
-fn plausible(version: u16, flags: Option<u8>) -> bool {
+fn looks_like_jgroups(version: u16, flags: Option<u8>) -> bool {
     (2..=9).contains(&(version >> 11)) && flags.is_some_and(|f| f < 4)
 }

@@ -82,7 +82,9 @@ fn examine(
         }
         (Transport::Tcp, _) => {
             let mping_group = settings.mping_group(choice.ip);
-            found.extend(mping_group.map(|group| multicast::works(settings, &choice, group)));
+            found.extend(
+                mping_group.map(|group| multicast::check_loopback(settings, &choice, group)),
+            );
             over_tcp(settings, &choice, &taken, a, found);
         }
     }
@@ -95,10 +97,10 @@ fn over_multicast(
     a: &DoctorArgs,
     found: &mut Findings,
 ) {
-    let works = multicast::works(settings, choice, group);
-    let dead = works.kind == Kind::Fail;
-    found.add(works);
-    if dead {
+    let loopback = multicast::check_loopback(settings, choice, group);
+    let loopback_failed = loopback.kind == Kind::Fail;
+    found.add(loopback);
+    if loopback_failed {
         return;
     }
     match multicast::listen(settings, choice, group, a.cluster.as_deref(), a.listen) {

@@ -22,14 +22,18 @@ const MARK: &[u8] = b"rgroups doctor ";
 
 /// A member's two sockets: one sends and receives unicast responses, the other receives multicasts.
 #[derive(Debug)]
-struct Pair {
+struct SocketPair {
     sender: UdpSocket,
     receiver: UdpSocket,
 }
 
 /// Tests whether multicasts loop back to this host. The probes use the group's address with a
 /// separate port, so they do not disturb running members.
-pub(crate) fn works(settings: &Settings, choice: &BindChoice, group: SocketAddr) -> Finding {
+pub(crate) fn check_loopback(
+    settings: &Settings,
+    choice: &BindChoice,
+    group: SocketAddr,
+) -> Finding {
     let interface = choice.interface.as_deref().unwrap_or("its interface");
     let ttl = settings.value("UDP", "ip_ttl").unwrap_or(8);
     // Pick a currently unused port, so that the receiver does not share it.
@@ -37,7 +41,7 @@ pub(crate) fn works(settings: &Settings, choice: &BindChoice, group: SocketAddr)
         Ok(at) => SocketAddr::new(group.ip(), at.port()),
         Err(e) => return fail(format!("cannot open a socket on {}: {e}", choice.ip)),
     };
-    let pair = match Pair::open(choice, own, ttl) {
+    let pair = match SocketPair::open(choice, own, ttl) {
         Ok(pair) => pair,
         Err(e) => return fail(format!("{group} cannot be joined on {interface}: {e}")),
     };
@@ -89,7 +93,7 @@ pub(crate) fn listen(
     cluster: Option<&str>,
     time: Duration,
 ) -> io::Result<Observed> {
-    let pair = Pair::open(choice, group, settings.value("UDP", "ip_ttl").unwrap_or(8))?;
+    let pair = SocketPair::open(choice, group, settings.value("UDP", "ip_ttl").unwrap_or(8))?;
     let requester =
         Requester::new(pair.sender.local_addr()?, cluster.unwrap_or_default(), ProtId::PING);
     let end = Instant::now() + time;
@@ -119,9 +123,9 @@ fn receive(s: &UdpSocket, buffer: &mut [u8], until: Instant) -> io::Result<(usiz
     s.recv_from(buffer)
 }
 
-impl Pair {
+impl SocketPair {
     /// Opens the sockets the way a member does.
-    fn open(choice: &BindChoice, group: SocketAddr, ttl: u32) -> io::Result<Pair> {
+    fn open(choice: &BindChoice, group: SocketAddr, ttl: u32) -> io::Result<SocketPair> {
         let domain = Domain::for_address(group);
         let sender = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
         let receiver = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
@@ -151,6 +155,6 @@ impl Pair {
             }
         }
         sender.bind(&SocketAddr::new(choice.ip, 0).into())?;
-        Ok(Pair { sender: sender.into(), receiver: receiver.into() })
+        Ok(SocketPair { sender: sender.into(), receiver: receiver.into() })
     }
 }

@@ -49,8 +49,9 @@ impl Exit {
 
 impl Child {
     pub(super) fn start(command: &[String], env: &[(&str, &str)]) -> Result<Child, Failure> {
-        let (program, args) =
-            command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
+        let (program, args) = command
+            .split_first()
+            .ok_or_else(|| Failure::usage("cannot run under the lock: no command given"))?;
         let is_group = !std::io::stdin().is_terminal();
         let mut start = Command::new(program);
         start.args(args).envs(env.iter().copied()).kill_on_drop(true);
@@ -59,7 +60,8 @@ impl Child {
         }
         let process = start.spawn().map_err(|e| {
             let code = if e.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
-            Failure::run(format!("cannot run {}: {e}", output::escaped(program))).exits(code)
+            Failure::run(format!("cannot run {}: {e}", output::escaped(program)))
+                .with_exit_code(code)
         })?;
         let id = process.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         Ok(Child { process, id, is_group })

@@ -24,7 +24,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let s = &a.shared;
-    let not_connected = |f: Failure| if f.exit_code() == 4 { f.exits(NOT_CONNECTED) } else { f };
+    let not_connected =
+        |f: Failure| if f.exit_code() == 4 { f.with_exit_code(NOT_CONNECTED) } else { f };
     let joined = tokio::select! {
         joined = join::join_on_top(&s.cluster, &s.join, "LOCK") => joined,
         code = signals.next() => return Ok(code),
@@ -67,7 +68,9 @@ async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
         Ok(result) => result,
         Err(_) => {
             let notice = async {
-                let held = held(ch, &a.lock).await.unwrap_or_else(|| "holder unknown".to_owned());
+                let held = describe_status(ch, &a.lock)
+                    .await
+                    .unwrap_or_else(|| "holder unknown".to_owned());
                 anstream::eprintln!("waiting for lock {}: {held}", output::escaped(&a.lock));
                 std::future::pending().await
             };
@@ -79,21 +82,23 @@ async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
     };
     match result {
         Ok(guard) => Ok(guard),
-        Err(LockError::Closed) => Err(failed(&a.lock, &LockError::Closed).exits(NOT_CONNECTED)),
+        Err(LockError::Closed) => {
+            Err(failed(&a.lock, &LockError::Closed).with_exit_code(NOT_CONNECTED))
+        }
         Err(e @ (LockError::Taken | LockError::Timeout)) => {
             let within = within.filter(|d| !d.is_zero());
             let when = within.map_or("immediately".to_owned(), |d| format!("within {d:?}"));
-            let held = held(ch, &a.lock).await.unwrap_or_else(|| e.to_string());
+            let held = describe_status(ch, &a.lock).await.unwrap_or_else(|| e.to_string());
             let message =
                 format!("could not acquire lock {} {when}: {held}", output::escaped(&a.lock));
-            Err(Failure::run(message).coded(e.code()).exits(NOT_ACQUIRED))
+            Err(Failure::run(message).coded(e.code()).with_exit_code(NOT_ACQUIRED))
         }
-        Err(e) => Err(failed(&a.lock, &e).exits(NOT_ACQUIRED)),
+        Err(e) => Err(failed(&a.lock, &e).with_exit_code(NOT_ACQUIRED)),
     }
 }
 
 /// Describes the lock's status, or returns `None` if the query fails.
-async fn held(ch: &Channel, name: &str) -> Option<String> {
+async fn describe_status(ch: &Channel, name: &str) -> Option<String> {
     let status = ch.lock(name).status(STATUS_TIMEOUT).await.ok()?;
     output::named(ch, &ch.view()).await;
     Some(describe(ch, &status))
@@ -124,7 +129,7 @@ async fn run_locked(
     match guard.unlock().await {
         Ok(()) => Ok(ended.code()),
         // The lock was lost while the command was exiting.
-        Err(LockError::Lost) => Err(failed(&a.lock, &LockError::Lost).exits(LOST)),
+        Err(LockError::Lost) => Err(failed(&a.lock, &LockError::Lost).with_exit_code(LOST)),
         Err(e) => {
             anstream::eprintln!("warning: lock {}: {e}", output::escaped(&a.lock));
             Ok(ended.code())
@@ -138,9 +143,10 @@ async fn lost(a: &LockRunArgs, ch: &Channel, why: LockLoss, stopped: Exit) -> Fa
         Exit::Signal(9) => format!("did not exit within {:?} and was killed", a.grace),
         Exit::Signal(n) => format!("was stopped by signal {n}"),
     };
-    let now = held(ch, &a.lock).await.map(|held| format!("; now {held}")).unwrap_or_default();
+    let now =
+        describe_status(ch, &a.lock).await.map(|held| format!("; now {held}")).unwrap_or_default();
     let name = output::escaped(&a.lock);
     Failure::run(format!("lock {name} was lost: {why}{now}. The command {how}"))
         .coded(LockError::Lost.code())
-        .exits(LOST)
+        .with_exit_code(LOST)
 }

@@ -53,10 +53,11 @@ pub(crate) fn run(a: &ProbeArgs, json: bool) -> Result<u8, Failure> {
         output::line(&format!("{} {noun}, {} shown", responses.len(), shown.len()));
     }
     if responses.is_empty() {
-        return Err(Failure::join(format!("no response within {:?}", a.timeout)).hint(
-            "members need diag.enabled=true in their transport (and diag.enable_tcp=true for \
+        return Err(Failure::join(format!("probe failed: no response within {:?}", a.timeout))
+            .hint(
+                "members need diag.enabled=true in their transport (and diag.enable_tcp=true for \
              --tcp) and respond only on the interface they are bound to; see --bind and --addr",
-        ));
+            ));
     }
     Ok(0)
 }

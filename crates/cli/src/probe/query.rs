@@ -36,7 +36,8 @@ impl Query {
             None => interfaces(),
         };
         let (tx, rx) = channel();
-        let mut last_error = Failure::run("no interface with an IPv4 address");
+        let mut last_error =
+            Failure::run("cannot send the probe: no interface has an IPv4 address");
         let mut sent = 0;
         for (ip, group) in interfaces.iter().flat_map(|i| groups.iter().map(move |g| (i, g))) {
             match self.send(*ip, *group) {

@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
         Err(Abort::Blocked(Reason::Deadline)) => Ok(5),
         Err(Abort::Write(e)) if e.kind() == io::ErrorKind::BrokenPipe => Ok(0),
         Err(Abort::Write(e)) => Err(Failure::run(e.to_string())),
-        Err(Abort::Closed) => Err(Failure::run("the channel closed")),
+        Err(Abort::Closed) => Err(Failure::run("cannot receive messages: the channel closed")),
     }
 }
 

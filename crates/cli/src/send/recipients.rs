@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_not_undone_by_a_later_acknowledgement() {
+    fn later_ack_does_not_clear_failure() {
         let mut recipients = Recipients::new([b()]);
         recipients.record_response(b(), Response::Failed);
         recipients.record_response(b(), Response::Acknowledged(Some(5)));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_that_stops_receiving_has_failed() {
+    fn receiver_that_stops_receiving_fails() {
         let mut recipients = Recipients::new([b()]);
         recipients.record_response(b(), Response::Acknowledged(None));
         recipients.record_response(b(), Response::NotReceiving);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joiner_that_left_counts_only_if_it_acted_as_a_receiver() {
+    fn departed_joiner_is_reported_only_if_it_was_a_receiver() {
         let mut recipients = Recipients::new([]);
         assert!(recipients.add(b(), 2));
         recipients.view_changed(&[], &[]);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joiner_is_not_reported_as_having_every_message() {
+    fn late_joiner_is_not_reported_as_complete() {
         let mut recipients = Recipients::new([]);
         recipients.add(b(), 2);
         assert_eq!(status(&recipients, 2), None);

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_confirmation_is_not_claimed() {
+    fn unconfirmed_send_is_not_reported_as_confirmed() {
         assert!(!text(&[]).contains("confirmed"));
         assert!(text(&[Status::Confirmed, Status::Left]).contains("not confirmed by C;"));
         assert!(text(&[Status::Confirmed, Status::JoinedLate]).contains("by 1 of 2 other"));

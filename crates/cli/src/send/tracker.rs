@@ -81,7 +81,7 @@ impl Tracker {
     /// Requests the final confirmation and returns the result for each member.
     pub(super) async fn finish(self) -> Result<Vec<MemberReport>, Failure> {
         drop(self.end_of_input);
-        self.task.await.map_err(|e| Failure::run(e.to_string()))?
+        self.task.await.map_err(|e| Failure::run(format!("cannot confirm delivery: {e}")))?
     }
 }
 
@@ -112,7 +112,9 @@ impl Task {
         loop {
             let deadline = Instant::now() + PROBE_WAIT;
             while let Ok(Some(reply)) = timeout_at(deadline, self.pending.join_next()).await {
-                self.apply_reply(reply.map_err(|e| Failure::run(e.to_string()))?)?;
+                self.apply_reply(
+                    reply.map_err(|e| Failure::run(format!("cannot confirm delivery: {e}")))?,
+                )?;
             }
             let probes_before = self.pending.len();
             self.apply_latest_view(true);
@@ -144,13 +146,13 @@ impl Task {
                     }
                 }
                 changed = self.views.changed() => {
-                    changed.ok_or_else(|| Failure::run("the channel closed"))?;
+                    changed.ok_or_else(|| Failure::run("cannot confirm delivery: the channel closed"))?;
                     self.apply_latest_view(sending);
                 }
                 Some(reply) = self.pending.join_next() => {
                     // A reply must be judged against every view that preceded it.
                     self.apply_latest_view(sending);
-                    self.apply_reply(reply.map_err(|e| Failure::run(e.to_string()))?)?;
+                    self.apply_reply(reply.map_err(|e| Failure::run(format!("cannot confirm delivery: {e}")))?)?;
                 }
             }
             self.remember_names();
@@ -214,7 +216,7 @@ impl Task {
             Ok(outcome) => outcome,
             // The view that removes this member reports its departure.
             Err(SendError::NotMember(_)) => return Ok(()),
-            Err(e) => return Err(Failure::run(e.to_string())),
+            Err(e) => return Err(Failure::run(format!("cannot confirm delivery: {e}"))),
         };
         for (members, response) in [
             (&outcome.acknowledged, Response::Acknowledged(covers)),

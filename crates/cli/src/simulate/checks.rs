@@ -11,7 +11,7 @@ use std::path::Path;
 pub(super) fn floors(file: &Path) -> Result<Floors, Failure> {
     let text = std::fs::read_to_string(file)
         .map_err(|e| Failure::run(format!("cannot read {}: {e}", file.display())))?;
-    text.parse().map_err(|e| Failure::usage(format!("{}: {e}", file.display())))
+    text.parse().map_err(|e| Failure::usage(format!("cannot parse {}: {e}", file.display())))
 }
 
 /// Prints the counts and the floors that were missed. Returns whether all floors were reached.

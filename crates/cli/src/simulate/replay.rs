@@ -21,7 +21,7 @@ pub(super) fn run(
         None => std::fs::read_to_string(source)
             .map_err(|e| Failure::run(format!("cannot read {source}: {e}")))?
             .parse()
-            .map_err(|e| Failure::usage(format!("{source}: {e}")))?,
+            .map_err(|e| Failure::usage(format!("cannot parse {source}: {e}")))?,
     };
     let selected = whole.selected(part);
     if let Some(path) = save {

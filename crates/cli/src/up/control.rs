@@ -67,7 +67,9 @@ pub(crate) struct Reply {
 /// Returns the path of the current user's control socket called `name`.
 pub(crate) fn socket_path(name: &str) -> Result<PathBuf, Failure> {
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
-        return Err(Failure::usage(format!("--control {name:?}: use letters, digits, - and _")));
+        return Err(Failure::usage(format!(
+            "invalid --control {name:?}: use letters, digits, - and _"
+        )));
     }
     let dir = std::env::var_os("XDG_RUNTIME_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let user = std::env::var("USER").unwrap_or_else(|_| "user".into());
@@ -81,7 +83,7 @@ pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
     let path = socket_path(&a.control)?;
     let reply = tokio::time::timeout(REPLY_TIMEOUT, exchange(&path, &request)).await;
     let reply = reply.map_err(|_| {
-        Failure::run(format!("the cluster did not reply within {REPLY_TIMEOUT:?}"))
+        Failure::run(format!("control request timed out after {REPLY_TIMEOUT:?}"))
     })??;
     if json {
         output::object("reply", serde_json::json!({"ok": reply.ok, "data": reply.data}));
@@ -97,16 +99,19 @@ pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
 
 async fn exchange(path: &PathBuf, request: &Request) -> Result<Reply, Failure> {
     let stream = UnixStream::connect(path).await.map_err(|e| {
-        Failure::run(format!("no cluster to control at {}: {e}", path.display()))
-            .hint("start one in another terminal: rgroups up --nodes 3")
+        Failure::run(format!("cannot connect to control socket {}: {e}", path.display()))
+            .hint("start a cluster in another terminal: rgroups up --nodes 3")
     })?;
     let (read, mut write) = stream.into_split();
-    let broken = |e: std::io::Error| Failure::run(format!("control connection failed: {e}"));
-    let line = serde_json::to_string(request).map_err(|e| Failure::run(e.to_string()))? + "\n";
-    write.write_all(line.as_bytes()).await.map_err(broken)?;
+    let io_failure = |e: std::io::Error| Failure::run(format!("control connection failed: {e}"));
+    let line = serde_json::to_string(request)
+        .map_err(|e| Failure::run(format!("cannot encode the control request: {e}")))?
+        + "\n";
+    write.write_all(line.as_bytes()).await.map_err(io_failure)?;
     let mut reply_line = String::new();
-    BufReader::new(read).take(1 << 20).read_line(&mut reply_line).await.map_err(broken)?;
-    serde_json::from_str(&reply_line).map_err(|e| Failure::run(format!("invalid reply: {e}")))
+    BufReader::new(read).take(1 << 20).read_line(&mut reply_line).await.map_err(io_failure)?;
+    serde_json::from_str(&reply_line)
+        .map_err(|e| Failure::run(format!("cannot parse the control reply: {e}")))
 }
 
 fn request(action: &UpAction) -> Result<Request, Failure> {
@@ -136,14 +141,17 @@ fn parse_groups(words: &[String]) -> Result<Vec<Vec<String>>, Failure> {
         .collect();
     if groups.len() < 2 || groups.iter().any(Vec::is_empty) {
         return Err(Failure::usage(format!(
-            "{text:?} does not specify at least two non-empty groups"
+            "invalid partition {text:?}: expected at least two non-empty groups"
         ))
         .hint("for example: rgroups up-ctl partition A,B / C"));
     }
     let mut all: Vec<&String> = groups.iter().flatten().collect();
     all.sort();
-    if let Some(twice) = all.windows(2).find(|w| w[0] == w[1]) {
-        return Err(Failure::usage(format!("{:?} is in two groups", twice[0])));
+    if let Some(duplicate) = all.windows(2).find(|w| w[0] == w[1]) {
+        return Err(Failure::usage(format!(
+            "invalid partition: {:?} is in two groups",
+            duplicate[0]
+        )));
     }
     Ok(groups)
 }

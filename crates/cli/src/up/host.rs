@@ -1,6 +1,6 @@
 //! Runs a member, either as a child process or as a task in this process.
 
-use super::member::{Member, serve};
+use super::member::{MemberSettings, serve};
 use super::{Instruction, Report};
 use crate::args::{StackArgs, Transport};
 use crate::failure::Failure;
@@ -21,11 +21,12 @@ pub(crate) struct ClusterSpec {
     pub(crate) transport: Transport,
     pub(crate) hosts: Vec<Endpoint>,
     pub(crate) stack: StackArgs,
+    /// The interval between each member's multicasts; zero disables sending.
     pub(crate) every: Duration,
 }
 
 /// A handle to a running member.
-pub(crate) struct Host {
+pub(crate) struct MemberHandle {
     instructions: mpsc::Sender<Instruction>,
     kind: Kind,
 }
@@ -35,24 +36,24 @@ enum Kind {
     Task(JoinHandle<()>),
 }
 
-impl Host {
+impl MemberHandle {
     /// Starts the member `name`. Its reports are sent to `reports`, tagged with that name.
     pub(crate) fn start(
         name: &str,
         spec: &ClusterSpec,
         reports: mpsc::Sender<(String, Report)>,
-    ) -> Result<Host, Failure> {
+    ) -> Result<MemberHandle, Failure> {
         match spec.transport {
-            Transport::Udp | Transport::Tcp => Self::process(name, spec, reports),
-            Transport::Inproc => Self::task(name, spec, reports),
+            Transport::Udp | Transport::Tcp => Self::spawn_process(name, spec, reports),
+            Transport::Inproc => Self::spawn_task(name, spec, reports),
         }
     }
 
-    fn process(
+    fn spawn_process(
         name: &str,
         spec: &ClusterSpec,
         reports: mpsc::Sender<(String, Report)>,
-    ) -> Result<Host, Failure> {
+    ) -> Result<MemberHandle, Failure> {
         let program = std::env::current_exe()
             .map_err(|e| Failure::run(format!("cannot locate the rgroups executable: {e}")))?;
         let mut command = Command::new(program);
@@ -77,12 +78,14 @@ impl Host {
             .spawn()
             .map_err(|e| Failure::run(format!("cannot start member {name}: {e}")))?;
         let (Some(mut stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(Failure::run(format!("member {name} has no pipes")));
+            return Err(Failure::run(format!(
+                "cannot start member {name}: failed to capture its stdin or stdout"
+            )));
         };
-        let (instructions, mut instructions_out) = mpsc::channel::<Instruction>(16);
+        let (instructions, mut instruction_rx) = mpsc::channel::<Instruction>(16);
         tokio::spawn(async move {
-            while let Some(o) = instructions_out.recv().await {
-                let Ok(mut line) = serde_json::to_string(&o) else { return };
+            while let Some(instruction) = instruction_rx.recv().await {
+                let Ok(mut line) = serde_json::to_string(&instruction) else { return };
                 line.push('\n');
                 if stdin.write_all(line.as_bytes()).await.is_err() {
                     return;
@@ -100,40 +103,40 @@ impl Host {
             }
             let _ = reports.send((name, Report::Ended)).await;
         });
-        Ok(Host { instructions, kind: Kind::Process(child) })
+        Ok(MemberHandle { instructions, kind: Kind::Process(child) })
     }
 
-    fn task(
+    fn spawn_task(
         name: &str,
         spec: &ClusterSpec,
         reports: mpsc::Sender<(String, Report)>,
-    ) -> Result<Host, Failure> {
-        let member = Member {
+    ) -> Result<MemberHandle, Failure> {
+        let member = MemberSettings {
             name: name.to_owned(),
             cluster: spec.cluster.clone(),
             config: join::config(spec.transport, &spec.hosts, &spec.stack)?,
             every: spec.every,
         };
-        let (instructions, instructions_in) = mpsc::channel(16);
-        let (own, mut own_out) = mpsc::channel(256);
+        let (instructions, instruction_rx) = mpsc::channel(16);
+        let (member_tx, mut member_rx) = mpsc::channel(256);
         let name = name.to_owned();
         tokio::spawn(async move {
-            while let Some(r) = own_out.recv().await {
+            while let Some(r) = member_rx.recv().await {
                 if reports.send((name.clone(), r)).await.is_err() {
                     return;
                 }
             }
             let _ = reports.send((name, Report::Ended)).await;
         });
-        Ok(Host {
+        Ok(MemberHandle {
             instructions,
-            kind: Kind::Task(tokio::spawn(serve(member, instructions_in, own))),
+            kind: Kind::Task(tokio::spawn(serve(member, instruction_rx, member_tx))),
         })
     }
 
     /// Sends an instruction; does nothing if the member has exited.
-    pub(crate) async fn instruct(&self, o: Instruction) {
-        let _ = self.instructions.send(o).await;
+    pub(crate) async fn instruct(&self, instruction: Instruction) {
+        let _ = self.instructions.send(instruction).await;
     }
 
     /// Pauses or resumes the member's process.
@@ -143,7 +146,7 @@ impl Host {
         };
         // There is no PID once the process has exited and been reaped.
         let pid = child.id().and_then(|id| Pid::from_raw(id as i32));
-        let pid = pid.ok_or_else(|| Failure::run("the member has exited"))?;
+        let pid = pid.ok_or_else(|| Failure::run("cannot signal the member: it has exited"))?;
         let signal = if paused { Signal::STOP } else { Signal::CONT };
         kill_process(pid, signal)
             .map_err(|e| Failure::run(format!("cannot signal the member: {e}")))

@@ -1,6 +1,6 @@
 //! A member of `up`: joins, multicasts at a steady rate, reports events and follows instructions.
 
-use super::{Instruction, Report, SeenView};
+use super::{Instruction, Report, ResolvedView};
 use crate::args::UpMemberArgs;
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -16,10 +16,11 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The settings of one member.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
+pub(crate) struct MemberSettings {
     pub(crate) name: String,
     pub(crate) cluster: String,
     pub(crate) config: Config,
+    /// The interval between multicasts; zero disables sending.
     pub(crate) every: Duration,
 }
 
@@ -27,33 +28,33 @@ pub(crate) struct Member {
 /// reports to standard output. Exits when its parent does.
 pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let member = Member {
+    let member = MemberSettings {
         name: a.name.clone(),
         cluster: a.cluster.clone(),
         config: join::config(a.transport, &a.hosts, &a.stack)?,
         every: a.every,
     };
-    let (instructions_in, instructions) = mpsc::channel(16);
-    let (reports, mut reports_out) = mpsc::channel(256);
+    let (instruction_tx, instructions) = mpsc::channel(16);
+    let (reports, mut report_rx) = mpsc::channel(256);
     tokio::spawn(async move {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(line)) = lines.next_line().await {
             let Ok(instruction) = serde_json::from_str::<Instruction>(&line) else { continue };
-            if instructions_in.send(instruction).await.is_err() {
+            if instruction_tx.send(instruction).await.is_err() {
                 return;
             }
         }
         // The parent has exited, so leave.
-        let _ = instructions_in.send(Instruction::Leave).await;
+        let _ = instruction_tx.send(Instruction::Leave).await;
     });
     let work = tokio::spawn(serve(member, instructions, reports));
     let mut code = 0;
     loop {
         tokio::select! {
-            report = reports_out.recv() => match report {
+            report = report_rx.recv() => match report {
                 Some(r) => match serde_json::to_string(&r) {
                     Ok(line) => output::line(&line),
-                    Err(e) => return Err(Failure::run(format!("cannot report: {e}"))),
+                    Err(e) => return Err(Failure::run(format!("cannot encode a member report: {e}"))),
                 },
                 None => break,
             },
@@ -61,13 +62,13 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
             c = signals.next() => code = c,
         }
     }
-    work.await.map_err(|e| Failure::run(format!("the member failed: {e}")))?;
+    work.await.map_err(|e| Failure::run(format!("the member's task failed: {e}")))?;
     Ok(if code == 130 { 0 } else { code })
 }
 
 /// Runs a member until it is instructed to leave, and reports how it ended.
 pub(crate) async fn serve(
-    m: Member,
+    m: MemberSettings,
     mut instructions: mpsc::Receiver<Instruction>,
     reports: mpsc::Sender<Report>,
 ) {
@@ -90,16 +91,17 @@ pub(crate) async fn serve(
     let _ = reports.send(Report::Left { clean }).await;
 }
 
+/// Multicasts and reports events until the member is instructed to leave or its channel closes.
 async fn participate(
     ch: &Channel,
     mut events: Events,
-    m: &Member,
+    m: &MemberSettings,
     instructions: &mut mpsc::Receiver<Instruction>,
     reports: &mpsc::Sender<Report>,
 ) {
     let idle = m.every.is_zero();
-    let pace = if idle { Duration::from_secs(3600) } else { m.every };
-    let mut send_timer = tokio::time::interval(pace);
+    let send_interval = if idle { Duration::from_secs(3600) } else { m.every };
+    let mut send_timer = tokio::time::interval(send_interval);
     send_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
     let (mut sent, mut delivered, mut reported) = (0u64, 0u64, (0, 0));
@@ -108,7 +110,7 @@ async fn participate(
             ev = events.next() => match ev {
                 Some(Event::View(v)) => {
                     output::named(ch, &v).await;
-                    if reports.send(Report::View(seen(ch, &v))).await.is_err() {
+                    if reports.send(Report::View(resolve_view(ch, &v))).await.is_err() {
                         return;
                     }
                 }
@@ -149,8 +151,8 @@ async fn physical_address(ch: &Channel) -> Option<SocketAddr> {
     addresses.into_iter().find(|(m, _)| *m == ch.address()).map(|(_, at)| at)
 }
 
-fn seen(ch: &Channel, v: &View) -> SeenView {
-    SeenView {
+fn resolve_view(ch: &Channel, v: &View) -> ResolvedView {
+    ResolvedView {
         text: output::view(ch, v),
         id: v.id().id,
         members: v.members().iter().map(|m| output::member(ch, *m)).collect(),

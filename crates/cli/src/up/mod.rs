@@ -39,7 +39,7 @@ pub(crate) enum Report {
         reason: String,
     },
     /// The member installed a view.
-    View(SeenView),
+    View(ResolvedView),
     /// The member's cumulative message counts.
     Traffic {
         /// Messages multicast.
@@ -67,7 +67,7 @@ pub(crate) enum Report {
 
 /// A view with its member names resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SeenView {
+pub(crate) struct ResolvedView {
     /// The formatted view.
     pub(crate) text: String,
     /// The view number.

@@ -129,7 +129,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "M06",
         "views and join responses wait neither for applications nor for a failing destination",
         Full(&[
-            "t11_membership_goes_on_while_no_application_consumes",
+            "t11_membership_works_while_no_application_consumes",
             "gms_messages_bypass_the_window_and_need_no_consumption",
             "dead_destination_does_not_block_socket",
             "paused_peer_does_not_delay_other_peers",
@@ -160,7 +160,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         Full(&[
             "m09_six_nodes_start_at_once",
             "concurrent_joiners_form_one_group_without_merge",
-            "inactive_founder_is_skipped",
+            "joiner_forms_group_if_lowest_joiner_does_not",
             "swarm_passes_with_a_cold_start",
         ]),
     ),
@@ -170,7 +170,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         Full(&[
             "response_from_other_uuid_is_ignored",
             "new_incarnation_does_not_clear_suspicion",
-            "dead_suspect_gets_no_extension",
+            "verification_timeout_is_not_extended_for_dead_suspect",
         ]),
     ),
     row(
@@ -189,7 +189,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "leaving or closing an idle connection causes no suspicion; crashing does, and so does \
          staying in the view after a leave",
         Full(&[
-            "m14_a_leaver_is_no_suspect_and_a_killed_node_is",
+            "m14_killed_member_is_suspected_but_leaving_member_is_not",
             "leave_causes_no_suspicion",
             "leaver_still_in_view_is_suspected_after_grace",
             "idle_connection_closes_and_reopens_on_demand",
@@ -209,8 +209,8 @@ const MEMBERSHIP: &[Behaviour] = &[
         "M16",
         "concurrent suspicions, in any order, lead to one view from one member",
         Full(&[
-            "suspicions_in_one_turn_create_one_view",
-            "the_second_member_reports_coordinator_and_others_together",
+            "simultaneous_suspicions_create_one_view",
+            "successor_suspects_coordinator_and_others_in_one_event",
             "only_first_survivor_acts_on_suspicion",
         ]),
     ),
@@ -222,7 +222,7 @@ const MEMBERSHIP: &[Behaviour] = &[
             "delta_with_wrong_base_triggers_view_request",
             "delta_view_on_wrong_base_is_detected",
             "a_view_without_this_member_is_ignored",
-            "a_view_that_was_missed_is_asked_for_when_somebody_shows_it",
+            "missed_view_is_requested_when_a_peer_announces_it",
         ]),
     ),
     row(
@@ -233,7 +233,7 @@ const MEMBERSHIP: &[Behaviour] = &[
             "m18_a_frozen_member_is_excluded_and_forgotten",
             "paused_peer_does_not_delay_other_peers",
             "paused_member_is_not_suspected_until_it_dies",
-            "a_frozen_member_comes_back",
+            "paused_member_resumes",
         ]),
     ),
     row(
@@ -251,9 +251,9 @@ const MEMBERSHIP: &[Behaviour] = &[
          for it",
         Partial(
             &[
-                "resumed_host_accuses_no_member",
+                "resumed_host_suspects_no_member",
                 "local_pause_causes_no_suspicion",
-                "stalled_time_is_excluded",
+                "stall_clock_does_not_count_stalled_time",
                 "fast_clock_causes_no_busy_loop",
             ],
             "the protocols have no wall clock and their time starts at 0; no test uses another \
@@ -273,10 +273,10 @@ const MEMBERSHIP: &[Behaviour] = &[
         "a starved member does not get others excluded: it reads its input before it suspects, \
          and other members verify the suspect too",
         Full(&[
-            "m23_a_starved_node_does_not_accuse_the_others",
+            "m23_starved_member_suspects_no_peer",
             "tick_is_deferred_while_input_is_queued",
             "local_pause_does_not_expire_verification",
-            "indirect_response_extends_timeout",
+            "indirect_response_extends_verification_timeout",
             "pause_shorter_than_the_timeout_causes_no_exclusion",
         ]),
     ),
@@ -296,7 +296,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         Partial(
             &[
                 "only_prospective_coordinator_passes_suspicion_up",
-                "only_prospective_coordinator_reports",
+                "only_prospective_coordinator_reports_suspects",
                 "next_member_succeeds_crashed_coordinator",
                 "swarm_passes_with_churn",
             ],
@@ -308,11 +308,11 @@ const MEMBERSHIP: &[Behaviour] = &[
         "a result computed for one view is not applied in another, and joining members learn the \
          current result",
         Full(&[
-            "stale_foreign_and_malformed_votes_are_ignored",
-            "a_result_counts_only_from_the_coordinator_of_this_view",
+            "stale_foreign_and_malformed_stability_votes_are_ignored",
+            "stability_result_is_accepted_only_from_current_coordinator",
             "ack_of_earlier_view_does_not_count_for_current",
-            "decision_is_not_sent_for_a_view_of_another_partition",
-            "resigned_leader_leads_no_later_view",
+            "repair_decision_is_not_sent_for_another_partitions_view",
+            "leaving_leader_declares_no_later_view_primary",
         ]),
     ),
 ];

@@ -8,8 +8,8 @@ pub(crate) const MERGE: &[Behaviour] = &[
         "G01",
         "a crashed coordinator leads no merge, even if it is still in some members' views",
         Full(&[
-            "dead_coordinator_neither_represents_nor_leads",
-            "query_of_member_in_two_views_times_out",
+            "dead_coordinator_is_not_chosen_as_merge_leader",
+            "merge_starts_after_view_request_times_out",
         ]),
     ),
     row(
@@ -58,10 +58,10 @@ pub(crate) const MERGE: &[Behaviour] = &[
         "overlapping views and stale views of the same coordinator also merge, and all members \
          communicate afterwards",
         Full(&[
-            "outdated_view_keeps_only_its_holders",
-            "announcement_places_member_of_two_views",
+            "members_with_a_newer_view_leave_the_outdated_partition",
+            "member_in_two_views_is_assigned_to_the_view_it_announced",
             "unaware_excluded_member_returns_by_merge",
-            "an_excluded_member_sends_on_alone",
+            "excluded_sender_is_unblocked_in_singleton_view",
             "multicasts_resume_after_merge",
         ]),
     ),
@@ -70,7 +70,7 @@ pub(crate) const MERGE: &[Behaviour] = &[
         "total order survives a merge",
         Full(&[
             "sequencer_replaced_by_merge_stops_ordering",
-            "reunited_member_forwards_again_to_same_sequencer",
+            "pending_messages_are_resent_to_same_sequencer_after_merge",
             "merge_and_ordering_survive_crash_during_pending_view",
         ]),
     ),
@@ -106,11 +106,12 @@ pub(crate) const STATE: &[Behaviour] = &[
     ),
     row(
         "X03",
-        "a state and the messages delivered after it form one cut, with no gap and no duplicate",
+        "every message is either included in a transferred state or delivered after it, exactly \
+         once",
         Full(&[
             "joiner_has_each_message_once_under_load",
-            "cut_is_exact_under_loss",
-            "cut_is_exact_under_loss_and_reordering",
+            "joiner_has_each_message_once_under_loss",
+            "joiner_has_each_message_once_under_loss_and_reordering",
             "state_transfer_example_misses_no_increment",
         ]),
     ),
@@ -127,8 +128,8 @@ pub(crate) const STABILITY: &[Behaviour] = &[
         "memory stays bounded while stability messages are lost, and falls afterwards",
         Full(&[
             "b01_stability_messages_are_lost",
-            "while_stability_is_lost_memory_stays_below_its_ceiling",
-            "memory_stays_bounded_while_results_are_lost",
+            "memory_stays_below_ceiling_without_stability_messages",
+            "memory_stays_bounded_while_stability_results_are_lost",
             "restored_stability_delivers_and_purges_everything",
         ]),
     ),
@@ -159,10 +160,10 @@ pub(crate) const STABILITY: &[Behaviour] = &[
         "a crashed sender's message that one survivor has is delivered by all survivors or by \
          none",
         Full(&[
-            "s0_21_the_tail_of_a_dead_sender",
+            "s0_21_last_messages_of_a_crashed_sender",
             "survivors_agree_on_tail_of_crashed_sender",
-            "survivors_agree_when_holders_and_deciders_crash",
-            "survivors_agree_despite_any_two_losses",
+            "survivors_agree_despite_more_crashes_during_repair",
+            "survivors_agree_despite_any_two_lost_packets",
         ]),
     ),
 ];

@@ -23,7 +23,7 @@ pub(crate) const CONCURRENCY: &[Behaviour] = &[
             "leave_closes_gracefully_and_stops_connecting",
             "a_closed_or_failed_member_leaves_no_descriptor",
             "closing_the_network_releases_its_port",
-            "a_stopped_stack_has_no_timers_and_takes_no_packets",
+            "stopped_stack_has_no_timers_and_ignores_packets",
         ]),
     ),
     row(
@@ -59,7 +59,7 @@ pub(crate) const CONCURRENCY: &[Behaviour] = &[
         "membership, credit and acknowledgements keep working while applications do not consume \
          or send from their receive loop",
         Full(&[
-            "t11_membership_goes_on_while_no_application_consumes",
+            "t11_membership_works_while_no_application_consumes",
             "sending_from_the_receive_loop_does_not_deadlock",
             "mutually_blocked_synchronous_sends_time_out",
         ]),
@@ -84,7 +84,7 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
         Full(&[
             "responses_state_role_in_installed_view",
             "a_leaving_member_ignores_discovery",
-            "only_wanted_member_responds",
+            "targeted_discovery_gets_response_only_from_target",
             "own_datagrams_are_ignored",
             "tcpping_probes_port_range_except_own_port",
         ]),
@@ -107,10 +107,10 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
         "configured hosts that are down cost no time, and hosts that start later are discovered",
         Partial(
             &[
-                "search_over_tcp_ends_when_all_hosts_refuse",
-                "search_ends_when_all_addresses_refuse",
+                "tcp_discovery_ends_when_all_hosts_refuse_connections",
+                "discovery_ends_when_all_addresses_refuse_connections",
                 "tcpping_probes_port_range_except_own_port",
-                "announcement_uses_discovery_without_multicast",
+                "view_announcement_uses_discovery_without_multicast",
             ],
             "host names are resolved once at startup, where an unknown name is an error",
         ),
@@ -148,7 +148,7 @@ pub(crate) const ENVIRONMENT: &[Behaviour] = &[
         "broken multicast and small buffers are reported with a remedy, and lose no message",
         Partial(
             &[
-                "a_network_without_multicast_is_found",
+                "doctor_detects_a_network_without_multicast",
                 "connect_fails_without_a_multicast_route",
                 "swarm_passes_with_packet_loss",
             ],

@@ -12,7 +12,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
             "r01_the_last_message_of_a_burst_is_lost",
             "a_lost_last_message_is_repaired_soon_after_the_burst",
             "a_lost_last_message_is_repaired_within_two_rounds",
-            "the_only_message_is_repeated_if_it_is_lost",
+            "single_lost_unicast_is_retransmitted",
             "lost_first_message_is_requested",
             "lost_acks_are_repeated_and_then_traffic_stops",
             "traffic_and_timers_stop_after_recovery",
@@ -30,14 +30,14 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         Full(&[
             "a_big_burst_of_gaps_is_repaired_with_bounded_packets",
             "a_long_gap_is_split_into_lists_of_bounded_size",
-            "retransmissions_per_turn_are_bounded",
+            "retransmissions_per_event_loop_iteration_are_bounded",
         ]),
     ),
     row(
         "R06",
         "reordered messages that are not lost cause no retransmission request",
         Full(&[
-            "reordering_causes_no_requests",
+            "reordering_causes_no_retransmission_requests",
             "without_loss_reordering_causes_almost_no_retransmissions",
             "seqnos_of_an_earlier_incarnation_are_not_requested",
         ]),
@@ -79,7 +79,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "messages that a sender sends after it rejoins are consumed after its earlier messages",
         Full(&[
             "fifo_order_holds_across_exclusion_of_sender",
-            "receipts_of_an_earlier_epoch_are_ignored",
+            "consumption_receipts_of_an_earlier_epoch_are_ignored",
         ]),
     ),
     row(
@@ -94,24 +94,24 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "R13",
         "deliveries are the same with and without fragmentation",
         Full(&[
-            "r13_large_messages_are_cut_and_put_together",
+            "r13_large_messages_are_fragmented_and_reassembled",
             "deliveries_are_the_same_with_and_without_fragmentation",
             "regular_messages_of_any_size_stay_in_order",
             "fragments_reassemble_in_any_order",
             "incomplete_messages_are_dropped_when_sender_leaves",
-            "a_large_message_to_oneself_without_loopback",
+            "large_message_to_self_without_loopback",
         ]),
     ),
     row(
         "R14",
         "malformed input affects only its own connection and costs no memory",
         Full(&[
-            "r14_garbage_from_strangers_changes_nothing",
+            "r14_garbage_from_non_members_is_ignored",
             "mutated_vectors_decode_within_the_memory_bound",
             "garbage_closes_its_own_connection_only",
             "huge_frame_length_closes_the_connection",
             "handshake_times_out_after_one_second",
-            "every_prefix_of_a_vector_is_an_error",
+            "truncated_test_vectors_fail_to_decode",
         ]),
     ),
     row(
@@ -130,7 +130,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
             "try_send_on_a_full_send_window_would_block",
             "nonblocking_send_is_refused_with_its_blockers",
             "blocked_try_send_reports_blockers_and_sends_nothing",
-            "skipped_seqno_violates_c12",
+            "skipped_seqno_is_reported_as_violation_c12",
             "swarm_passes_with_synchronous_sends",
         ]),
     ),
@@ -149,8 +149,8 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "every blocked send ends when its receiver departs, the channel closes or its timeout \
          expires",
         Full(&[
-            "r18_a_blocked_sender_is_released_when_its_receiver_goes",
-            "view_without_the_blocker_releases_multicast",
+            "r18_blocked_sender_is_released_when_the_receiver_is_removed",
+            "multicast_unblocks_when_slow_receiver_leaves_the_view",
             "a_unicast_to_a_member_that_left_is_refused",
             "expired_send_reports_the_blocker",
             "stop_refuses_blocked_sends",
@@ -166,7 +166,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
             "messages_with_mixed_flags_arrive_once_and_are_purged",
             "messages_without_loopback_count_as_delivered_at_once",
             "messages_without_loopback_count_as_consumed",
-            "accounts_balance_at_quiescence_for_any_flags",
+            "credit_accounts_balance_at_quiescence_for_any_flags",
         ]),
     ),
     row(
@@ -175,7 +175,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         Partial(
             &[
                 "later_views_are_sent_as_deltas",
-                "full_report_of_100_members_fits_in_600_bytes",
+                "stability_report_of_100_members_fits_in_600_bytes",
                 "message_larger_than_a_datagram_is_refused",
                 "oversized_datagram_is_dropped",
             ],

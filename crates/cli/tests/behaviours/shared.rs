@@ -22,7 +22,7 @@ pub(crate) const LOCKS: &[Behaviour] = &[
         Full(&[
             "lock_of_crashed_holder_passes_to_next_waiter",
             "smaller_partition_loses_its_locks_in_a_merge",
-            "paused_holder_loses_lock_before_claiming_it",
+            "paused_holder_loses_lock_when_its_lease_expires",
             "lost_lock_kills_the_process_group",
         ]),
     ),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Maximum number of lines between a test attribute and its function.
-const ATTRIBUTES: usize = 4;
+const MAX_ATTRIBUTE_LINES: usize = 4;
 
 /// Tests and scenarios by name, with the crates that contain them.
 pub(crate) struct Sources(BTreeMap<String, BTreeSet<&'static str>>);
@@ -24,11 +24,11 @@ impl Sources {
         self.0.get(name).map(|locations| locations.iter().copied().collect())
     }
 
-    fn search(&mut self, folder: &Path, place: &'static str) {
+    fn search(&mut self, folder: &Path, location: &'static str) {
         for entry in std::fs::read_dir(folder).expect("the source tree is readable") {
             let path = entry.expect("the source tree is readable").path();
             if path.is_dir() {
-                self.search(&path, place);
+                self.search(&path, location);
                 continue;
             }
             let is_scenario = path.parent().is_some_and(|p| p.ends_with("tests/scenarios"));
@@ -36,7 +36,7 @@ impl Sources {
                 Some("rs") => {
                     let text = std::fs::read_to_string(&path).expect("the sources are text");
                     for name in tests(&text) {
-                        self.add(name, place);
+                        self.add(name, location);
                     }
                 }
                 Some("txt") if is_scenario => {
@@ -48,8 +48,8 @@ impl Sources {
         }
     }
 
-    fn add(&mut self, name: &str, place: &'static str) {
-        self.0.entry(name.to_owned()).or_default().insert(place);
+    fn add(&mut self, name: &str, location: &'static str) {
+        self.0.entry(name.to_owned()).or_default().insert(location);
     }
 }
 
@@ -61,7 +61,7 @@ fn tests(text: &str) -> Vec<&str> {
     for (i, line) in lines.iter().enumerate() {
         let Some(rest) = name(line).map(|at| &line[at..]) else { continue };
         let Some((name, _)) = rest.split_once('(') else { continue };
-        let above = &lines[i.saturating_sub(ATTRIBUTES)..i];
+        let above = &lines[i.saturating_sub(MAX_ATTRIBUTE_LINES)..i];
         let above = above.iter().rev().take_while(|l| l.starts_with("#[") || l.starts_with("//"));
         let has_attribute =
             above.into_iter().any(|l| *l == "#[test]" || l.starts_with("#[tokio::test"));

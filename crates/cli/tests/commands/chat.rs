@@ -12,11 +12,11 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Runs `scenario` until it meets its time limits, at most three times. A busy machine delays some
 /// runs, but a defect delays all of them. Any other failure panics immediately.
-fn in_time(net: fn() -> Net, scenario: fn(&Net, &mut Late)) {
+fn retry_until_in_time(net: fn() -> Net, scenario: fn(&Net, &mut MissedDeadlines)) {
     const RUNS: usize = 3;
     let mut runs = Vec::new();
     while runs.len() < RUNS {
-        let mut late = Late::default();
+        let mut late = MissedDeadlines::default();
         scenario(&net(), &mut late);
         if late.0.is_empty() {
             return;
@@ -28,9 +28,9 @@ fn in_time(net: fn() -> Net, scenario: fn(&Net, &mut Late)) {
 
 /// The steps of a run that exceeded their time limit.
 #[derive(Default)]
-struct Late(Vec<String>);
+struct MissedDeadlines(Vec<String>);
 
-impl Late {
+impl MissedDeadlines {
     fn check(&mut self, step: &str, took: Duration, limit: Duration) {
         if took >= limit {
             self.0.push(format!("{step}: {took:?}, at most {limit:?}"));
@@ -40,7 +40,7 @@ impl Late {
 
 /// Starts the members in order and waits for the common view. Checks the join time of all but the
 /// first.
-fn cluster(net: &Net, late: &mut Late, names: &[&str]) -> Vec<Proc> {
+fn cluster(net: &Net, late: &mut MissedDeadlines, names: &[&str]) -> Vec<Proc> {
     let mut members: Vec<Proc> = Vec::new();
     for (i, name) in names.iter().enumerate() {
         let began = Instant::now();
@@ -57,7 +57,7 @@ fn cluster(net: &Net, late: &mut Late, names: &[&str]) -> Vec<Proc> {
     members
 }
 
-fn crashes_are_detected(net: &Net, late: &mut Late) {
+fn crashes_are_detected(net: &Net, late: &mut MissedDeadlines) {
     let mut m = cluster(net, late, &["A", "B", "C", "D"]);
     let killed = m[2].kill();
     for i in [0, 1, 3] {
@@ -74,12 +74,12 @@ fn crashes_are_detected(net: &Net, late: &mut Late) {
 
 #[test]
 fn udp_crashes_are_detected_within_two_seconds() {
-    in_time(Net::udp, crashes_are_detected);
+    retry_until_in_time(Net::udp, crashes_are_detected);
 }
 
 #[test]
 fn tcp_crashes_are_detected_within_two_seconds() {
-    in_time(Net::tcp, crashes_are_detected);
+    retry_until_in_time(Net::tcp, crashes_are_detected);
 }
 
 fn is_message(from: &'static str, text: &'static str) -> impl Fn(&Value) -> bool {
@@ -87,7 +87,7 @@ fn is_message(from: &'static str, text: &'static str) -> impl Fn(&Value) -> bool
 }
 
 /// The coordinator leaves first, and the next member takes over.
-fn leaves_are_quick(net: &Net, late: &mut Late) {
+fn leaves_are_quick(net: &Net, late: &mut MissedDeadlines) {
     let mut m = cluster(net, late, &["A", "B", "C"]);
     m[0].write("hello");
     for p in &mut m {
@@ -119,10 +119,10 @@ fn leaves_are_quick(net: &Net, late: &mut Late) {
 
 #[test]
 fn udp_leave_on_eof_or_signal_is_clean_and_fast() {
-    in_time(Net::udp, leaves_are_quick);
+    retry_until_in_time(Net::udp, leaves_are_quick);
 }
 
 #[test]
 fn tcp_leave_on_eof_or_signal_is_clean_and_fast() {
-    in_time(Net::tcp, leaves_are_quick);
+    retry_until_in_time(Net::tcp, leaves_are_quick);
 }

@@ -23,7 +23,7 @@ fn value(ended: &Ended) -> i64 {
     ended.objects()[0]["value"].as_i64().unwrap_or_else(|| panic!("{ended:?}"))
 }
 
-fn shared(net: &Net) {
+fn counter_persists_across_processes(net: &Net) {
     let mut watcher = start(net, "A", &["watch", "--every", "100ms"]);
     watcher.find(TIMEOUT, |v| v["type"] == "counter" && v["value"] == 0);
 
@@ -44,12 +44,12 @@ fn shared(net: &Net) {
 
 #[test]
 fn counter_persists_across_processes_over_udp() {
-    shared(&Net::udp());
+    counter_persists_across_processes(&Net::udp());
 }
 
 #[test]
 fn counter_persists_across_processes_over_tcp() {
-    shared(&Net::tcp());
+    counter_persists_across_processes(&Net::tcp());
 }
 
 #[test]

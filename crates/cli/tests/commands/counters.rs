@@ -26,12 +26,12 @@ const STACKS: [&str; 2] = [
 ];
 
 /// Layers with the same metrics as a sibling in `STACKS`.
-const ALIKE: &[&str] =
+const LAYERS_WITH_SAME_METRICS: &[&str] =
     &["SHARED_LOOPBACK", "SHARED_LOOPBACK_PING", "MPING", "VERIFY_SUSPECT", "STATE_SOCK"];
 
 /// Requirements without a metric. They concern a message format, a setting or the result of an
 /// operation.
-const WITHOUT: &[&str] = &[
+const REQUIREMENTS_WITHOUT_METRIC: &[&str] = &[
     "S0-7", "S0-9", "S0-10", "S0-14", "S0-15", "S0-18", "S0-19", "S0-26", "S1-4", "S1-5", "S1-7",
     "S1-13", "S1-14", "S1-15", "S2-2", "S2-4", "S2-5", "S2-6", "S2-7", "S2-14", "S2-15", "S2-16",
     "S4-2", "S4-3", "S4-4", "S4-6", "S4-7", "S4-8", "S4-9", "S4-10",
@@ -180,7 +180,7 @@ fn test_stacks_contain_every_layer() {
         .filter_map(|p| p["name"].as_str().map(str::to_owned))
         .collect();
     assert!(names.len() > 20, "{listed:?}");
-    for name in names.iter().filter(|n| !ALIKE.contains(&n.as_str())) {
+    for name in names.iter().filter(|n| !LAYERS_WITH_SAME_METRICS.contains(&n.as_str())) {
         let present = [" ", "/"].iter().any(|end| stacks.contains(&format!("<{name}{end}")));
         assert!(present, "no stack has {name}");
     }
@@ -228,6 +228,6 @@ fn quantitative_requirements_have_a_metric() {
         }
     }
     for (id, description) in catalogue::REQUIREMENTS {
-        assert_eq!(named(id), !WITHOUT.contains(id), "{id}: {description}");
+        assert_eq!(named(id), !REQUIREMENTS_WITHOUT_METRIC.contains(id), "{id}: {description}");
     }
 }

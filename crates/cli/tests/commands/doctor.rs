@@ -307,7 +307,7 @@ const INTERFACE: &str = "add() { ip link add $1 type dummy 2>/dev/null || { \
                     ip addr add $2/24 dev $1; ip link set $1 up; }; add card0 10.7.7.1";
 
 #[test]
-fn a_network_without_multicast_is_found() {
+fn doctor_detects_a_network_without_multicast() {
     let setup = format!("{INTERFACE}; echo 0 > /proc/sys/net/ipv4/igmp_max_memberships");
     let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 10.7.7.1 (default"), "{ended:?}");

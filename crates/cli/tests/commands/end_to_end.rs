@@ -217,7 +217,7 @@ fn commands_that_discard_messages_do_not_confirm_them() {
 }
 
 #[test]
-fn senders_that_come_and_go_do_not_fail_each_other() {
+fn short_lived_senders_do_not_fail_each_other() {
     let net = Net::udp();
     let _b = recv(&net, "B", 1, &["--summary"]);
     let send_repeatedly = || {

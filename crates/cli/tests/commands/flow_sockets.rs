@@ -18,7 +18,7 @@ const MB: u64 = 1_000_000;
 const RATE: u64 = MB;
 const MESSAGE: u64 = 10_000;
 /// Memory of the program itself, its threads and its buffers, in bytes.
-const BASE: u64 = 24 * MB;
+const BASE_MEMORY: u64 = 24 * MB;
 /// STABLE.max_bytes in both presets.
 const STABLE_BYTES: u64 = 4 * MB;
 
@@ -82,14 +82,14 @@ impl Load {
     /// Returns the memory bound of a process in bytes. Each member accounts for the credit granted
     /// in both directions and pools, plus the messages retained until they are stable. Credit comes
     /// on top of the memory budget.
-    fn allowed(&self, members: u64) -> u64 {
-        BASE + MESSAGE + members * (2 * self.credits + STABLE_BYTES)
+    fn memory_limit(&self, members: u64) -> u64 {
+        BASE_MEMORY + MESSAGE + members * (2 * self.credits + STABLE_BYTES)
     }
 
     /// Checks that every member transferred all bytes within its memory bound, and returns the
     /// summaries.
     fn check(&self, net: &Net, members: u64, ended: Vec<(&str, Ended)>) -> Vec<Value> {
-        let allowed = self.allowed(members);
+        let memory_limit = self.memory_limit(members);
         let mut all = Vec::new();
         for (name, e) in ended {
             assert_eq!(e.code, Some(0), "{name}: {}", e.stderr);
@@ -102,9 +102,9 @@ impl Load {
                 self.bytes / MB,
                 s["seconds"].as_f64().unwrap_or(0.0),
                 peak as f64 / MB as f64,
-                allowed as f64 / MB as f64
+                memory_limit as f64 / MB as f64
             );
-            assert!(peak <= allowed, "{name}: {peak} bytes, allowed {allowed}");
+            assert!(peak <= memory_limit, "{name}: {peak} bytes, allowed {memory_limit}");
             all.push(s);
         }
         all

@@ -6,7 +6,7 @@ use common::{Net, Proc, TIMEOUT};
 use std::time::{Duration, Instant};
 
 /// Maximum fraction of one core for each member.
-const SHARE: f64 = 0.002;
+const MAX_CPU_SHARE: f64 = 0.002;
 
 /// Returns the CPU time of a process in clock ticks of 10 ms, or `None` if /proc is unavailable.
 fn ticks(p: &Proc) -> Option<u64> {
@@ -36,7 +36,10 @@ fn idle_members_sleep(net: &Net) {
         };
         let used = (after - before) as f64 / 100.0;
         println!("{}: {used:.2} s of {took:.1} s", net.transport);
-        assert!(used <= took * SHARE, "{used} s of {took} s is more than a share of {SHARE}");
+        assert!(
+            used <= took * MAX_CPU_SHARE,
+            "{used} s of {took} s is more than a share of {MAX_CPU_SHARE}"
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// A script that prints its fencing token, then reads its exit code from standard input.
-const HOLDS: &str = r#"echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\"}"
+const HOLD_LOCK_SCRIPT: &str = r#"echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\"}"
     read code; exit "$code""#;
 
 fn lock(net: &Net, name: &str, words: &[&str], command: &[&str]) -> Proc {
@@ -23,7 +23,7 @@ fn lock(net: &Net, name: &str, words: &[&str], command: &[&str]) -> Proc {
     Proc::start(&args)
 }
 
-fn runs(net: &Net, name: &str, more: &[&str], script: &str) -> Proc {
+fn run_script_under_lock(net: &Net, name: &str, more: &[&str], script: &str) -> Proc {
     lock(net, name, &[&["run", "l"], more].concat(), &["sh", "-c", script])
 }
 
@@ -42,7 +42,7 @@ fn token(p: &mut Proc) -> u64 {
 }
 
 /// Polls `lock show` until it reports `waiting` waiters, and returns that status.
-fn shown(net: &Net, waiting: u64) -> Value {
+fn await_lock_status(net: &Net, waiting: u64) -> Value {
     let end = Instant::now() + TIMEOUT;
     loop {
         let ended = lock(net, "S", &["show", "l", "--members", "2"], &[]).end(TIMEOUT * 2);
@@ -62,10 +62,10 @@ fn error(ended: &Ended) -> String {
 }
 
 fn run_in_sequence(net: &Net) {
-    let mut a = runs(net, "A", &[], HOLDS);
+    let mut a = run_script_under_lock(net, "A", &[], HOLD_LOCK_SCRIPT);
     let first = token(&mut a);
-    let mut b = runs(net, "B", &["--members", "2"], HOLDS);
-    let status = shown(net, 1);
+    let mut b = run_script_under_lock(net, "B", &["--members", "2"], HOLD_LOCK_SCRIPT);
+    let status = await_lock_status(net, 1);
     let holder = &status["holders"][0];
     assert_eq!((holder["member"].as_str(), holder["token"].as_u64()), (Some("A"), Some(first)));
     assert!(holder["held_ms"].is_u64() && holder["at_least"] == false, "{status}");
@@ -92,10 +92,10 @@ fn tcp_commands_run_in_sequence_with_increasing_tokens() {
 #[test]
 fn waiter_acquires_the_lock_of_a_killed_holder() {
     let net = Net::tcp();
-    let mut a = runs(&net, "A", &[], HOLDS);
+    let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let first = token(&mut a);
-    let mut b = runs(&net, "B", &["--members", "2"], HOLDS);
-    shown(&net, 1);
+    let mut b = run_script_under_lock(&net, "B", &["--members", "2"], HOLD_LOCK_SCRIPT);
+    await_lock_status(&net, 1);
     a.kill();
     assert!(token(&mut b) > first);
     b.write("0");
@@ -105,11 +105,11 @@ fn waiter_acquires_the_lock_of_a_killed_holder() {
 #[test]
 fn failed_acquire_names_the_holder_and_runs_nothing() {
     let net = Net::tcp();
-    let mut a = runs(&net, "A", &[], HOLDS);
+    let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
     for how in [&["--try"][..], &["--wait", "4s"]] {
         let more = [how, &["--members", "2"]].concat();
-        let ended = runs(&net, "B", &more, "echo '{\"ran\": 1}'").end(TIMEOUT * 2);
+        let ended = run_script_under_lock(&net, "B", &more, "echo '{\"ran\": 1}'").end(TIMEOUT * 2);
         assert_eq!(ended.code, Some(121), "{ended:?}");
         let printed = error(&ended);
         assert!(printed.contains("could not acquire lock l"), "{printed}");
@@ -137,18 +137,18 @@ fn lost_lock_kills_the_process_group() {
     // The script and its children ignore SIGTERM.
     let ignores_sigterm = r#"trap "" TERM; echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\",
         \"pid\": $$}" | tr -d '\n'; echo; sleep 300; true"#;
-    let mut a = runs(&net, "A", &with(&["--grace", "500ms"]), ignores_sigterm);
+    let mut a = run_script_under_lock(&net, "A", &with(&["--grace", "500ms"]), ignores_sigterm);
     let (_, printed) = a.find(TIMEOUT, |v| v["lock"] == "l");
     let group = format!("-{}", printed["pid"]);
     let is_running = || {
         let probe = Command::new("kill").args(["-s", "0", "--", &group]).output();
         probe.expect("kill is installed").status.success()
     };
-    let mut b = runs(&net, "B", &with(&["--members", "2"]), HOLDS);
+    let mut b = run_script_under_lock(&net, "B", &with(&["--members", "2"]), HOLD_LOCK_SCRIPT);
     // Waiters are queued in request order, which may differ from the order of process starts.
-    shown(&net, 1);
-    let mut c = runs(&net, "C", &with(&["--members", "3"]), HOLDS);
-    shown(&net, 2);
+    await_lock_status(&net, 1);
+    let mut c = run_script_under_lock(&net, "C", &with(&["--members", "3"]), HOLD_LOCK_SCRIPT);
+    await_lock_status(&net, 2);
     a.signal("STOP");
     token(&mut b);
     assert!(is_running(), "the command runs on while A is paused");
@@ -171,12 +171,13 @@ fn lost_lock_kills_the_process_group() {
 fn signal_is_forwarded_and_the_lock_is_released() {
     let net = Net::tcp();
     let _member = bystander(&net);
-    let mut a = runs(&net, "A", &["--members", "2"], HOLDS);
+    let mut a = run_script_under_lock(&net, "A", &["--members", "2"], HOLD_LOCK_SCRIPT);
     token(&mut a);
     a.signal("TERM");
     let ended = a.end(TIMEOUT);
     assert_eq!(ended.code, Some(143), "{ended:?}");
-    let ended = runs(&net, "B", &["--try", "--members", "2"], "exit 3").end(TIMEOUT);
+    let ended =
+        run_script_under_lock(&net, "B", &["--try", "--members", "2"], "exit 3").end(TIMEOUT);
     assert_eq!(ended.code, Some(3), "{ended:?}");
 }
 
@@ -202,7 +203,7 @@ fn spawn_and_connect_failures_have_distinct_exit_codes() {
 #[test]
 fn show_prints_the_holder_as_text() {
     let net = Net::udp();
-    let mut a = runs(&net, "A", &[], HOLDS);
+    let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
     let mut args = vec!["lock", "show", "l", "--members", "2", "-n", "S"];
     args.extend(net.options());

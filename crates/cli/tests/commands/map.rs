@@ -14,7 +14,7 @@ fn of_type(ended: &Ended, kind: &str) -> Vec<Value> {
     ended.objects().iter().filter(|o| o["type"] == kind).cloned().collect()
 }
 
-fn shared(net: &Net) {
+fn members_share_a_map(net: &Net) {
     let mut watching = net.start("map", "W", &["watch"]);
     watching.find(TIMEOUT, |v| v["type"] == "watching");
 
@@ -38,12 +38,12 @@ fn shared(net: &Net) {
 
 #[test]
 fn members_share_a_map_over_udp() {
-    shared(&Net::udp());
+    members_share_a_map(&Net::udp());
 }
 
 #[test]
 fn members_share_a_map_over_tcp() {
-    shared(&Net::tcp());
+    members_share_a_map(&Net::tcp());
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn rows(ended: &Ended) -> Vec<(String, Value)> {
     rows.map(|o| (o["member"].as_str().unwrap_or_default().to_owned(), o.clone())).collect()
 }
 
-fn serving(net: &Net, name: &str, view: &[&str], more: &[&str]) -> Proc {
+fn start_server(net: &Net, name: &str, view: &[&str], more: &[&str]) -> Proc {
     let mut p = net.start("serve", name, more);
     p.view(TIMEOUT, view);
     p
@@ -23,8 +23,9 @@ fn request(net: &Net, more: &[&str]) -> Ended {
 }
 
 fn serve_and_request(net: &Net) {
-    let mut b = serving(net, "B", &["B"], &["greet", "--", "echo", "hello from B to"]);
-    let _c = serving(net, "C", &["B", "C"], &["greet", "--", "sh", "-c", "echo no >&2; exit 3"]);
+    let mut b = start_server(net, "B", &["B"], &["greet", "--", "echo", "hello from B to"]);
+    let _c =
+        start_server(net, "C", &["B", "C"], &["greet", "--", "sh", "-c", "echo no >&2; exit 3"]);
     b.view(TIMEOUT, &["B", "C"]);
 
     let all = request(net, &["greet", "you", "--members", "3"]);

@@ -64,7 +64,7 @@ fn write_part(to: File, provider: u64, bytes: u64) {
     out.flush().expect("written");
 }
 
-fn same(a: &Path, b: &Path) -> bool {
+fn same_contents(a: &Path, b: &Path) -> bool {
     let open =
         |p: &Path| BufReader::with_capacity(1 << 20, File::open(p).expect("the file exists"));
     let (mut a, mut b) = (open(a), open(b));
@@ -157,7 +157,7 @@ fn needs_little_memory(protocol: &str) {
     let took = began.elapsed();
     let more = [at_a.peak().saturating_sub(before), at_c.peak().saturating_sub(before_c)];
     assert_received_from(&ended, "A");
-    assert!(same(&original, &fetched), "the received state differs");
+    assert!(same_contents(&original, &fetched), "the received state differs");
     let rate = size() as f64 / took.as_secs_f64() / 1e6;
     let reported = ended.objects().iter().filter(|o| o["type"] == "progress").count();
     println!(
@@ -190,7 +190,7 @@ fn pipe(at: &Path) -> File {
 
 /// Kills provider A once `percent` of its state has arrived; B then provides its own state. A reads
 /// from a FIFO that never receives the end of the state, so it cannot finish before the kill.
-fn killed(protocol: &str, percent: u64) {
+fn kill_provider_during_transfer(protocol: &str, percent: u64) {
     let (net, dir) = (Net::tcp(), Dir::new(&format!("killed-{protocol}-{percent}")));
     let (first, second) = (dir.file("first"), dir.file("second"));
     let _open = pipe(&first);
@@ -212,20 +212,20 @@ fn killed(protocol: &str, percent: u64) {
     a.kill();
     let ended = c.end(transfer_timeout());
     assert_received_from(&ended, "B");
-    assert!(same(&second, &fetched), "the file must equal B's state");
+    assert!(same_contents(&second, &fetched), "the file must equal B's state");
     println!("{protocol}: A was killed at {had} of {} bytes, B provided the state", size());
 }
 
 #[test]
 fn chunked_state_fails_over_when_provider_is_killed() {
     for percent in [10, 50, 90] {
-        killed("STATE", percent);
+        kill_provider_during_transfer("STATE", percent);
     }
 }
 
 #[test]
 fn socket_state_fails_over_when_provider_is_killed() {
     for percent in [10, 50, 90] {
-        killed("STATE_SOCK", percent);
+        kill_provider_during_transfer("STATE_SOCK", percent);
     }
 }

@@ -9,16 +9,16 @@ use std::time::Duration;
 const MB: u64 = 1_000_000;
 const MEMBERS: u64 = 3;
 /// Memory of the program itself, its threads and its buffers, in bytes.
-const BASE: u64 = 24 * MB;
+const BASE_MEMORY: u64 = 24 * MB;
 /// STABLE.max_bytes in both presets.
 const STABLE_BYTES: u64 = 4 * MB;
 
 /// Returns the memory bound of a process in bytes. Besides one message, each member accounts for
 /// the credit granted in both directions (MFC and UFC), plus the messages retained until they are
 /// stable.
-fn allowed(net: &Net, message: u64) -> u64 {
+fn memory_limit(net: &Net, message: u64) -> u64 {
     let max_credits = if net.transport == "udp" { 4 * MB } else { 2 * MB };
-    BASE + message + MEMBERS * (2 * max_credits + STABLE_BYTES)
+    BASE_MEMORY + message + MEMBERS * (2 * max_credits + STABLE_BYTES)
 }
 
 fn receivers(net: &Net, count: u64) -> Vec<Proc> {
@@ -49,7 +49,7 @@ fn transfer(net: &Net, messages: u64, bytes: u64, how: &[&str]) {
         assert_eq!(got["from"], "A");
         all.push(got);
     }
-    let limit = allowed(net, bytes / messages);
+    let limit = memory_limit(net, bytes / messages);
     for peak in all.iter().filter_map(|s| s["peak_memory"].as_u64()) {
         assert!(peak <= limit, "peak memory {peak}, allowed {limit}");
     }

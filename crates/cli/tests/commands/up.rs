@@ -17,11 +17,11 @@ impl Up {
     fn start(net: &Net, test: &str, more: &[&str]) -> Up {
         let folder = std::env::temp_dir().join(format!("rgroups-{}-{test}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("created");
-        let proc = Self::another(&folder, net, more);
+        let proc = Self::spawn_up(&folder, net, more);
         Up { proc, folder }
     }
 
-    fn another(folder: &std::path::Path, net: &Net, more: &[&str]) -> Proc {
+    fn spawn_up(folder: &std::path::Path, net: &Net, more: &[&str]) -> Proc {
         let mut args = vec!["--json", "up", "--every", "20ms", "--transport", net.transport];
         args.extend(net.settings());
         args.extend(more);
@@ -118,10 +118,10 @@ fn killed_left_and_added_members_show_in_the_views() {
 fn a_second_cluster_under_the_same_control_name_is_refused() {
     let mut up = Up::start(&Net::udp(), "second", &["--nodes", "1"]);
     up.view("A", &["A"]);
-    let ended = Up::another(&up.folder, &Net::udp(), &["--nodes", "1"]).end(TIMEOUT);
+    let ended = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1"]).end(TIMEOUT);
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains("already up"), "{}", ended.stderr);
-    let mut other = Up::another(&up.folder, &Net::udp(), &["--nodes", "1", "--control", "other"]);
+    let mut other = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1", "--control", "other"]);
     other.find(TIMEOUT, |v| v["type"] == "joined");
     up.ctl_ok(&["--control", "other", "stop"]);
     assert_eq!(other.end(TIMEOUT).code, Some(0));
@@ -160,7 +160,7 @@ fn a_signal_to_the_parent_makes_every_member_leave() {
 #[test]
 fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     let mut up = Up::start(&Net::tcp(), "pause", &["-D", "FD_ALL3.timeout=10m"]);
-    let whole = up.view("C", &["A", "B", "C"]);
+    let full_view = up.view("C", &["A", "B", "C"]);
     let refused = up.ctl(&["pause", "X", "1s"]);
     assert!(refused.stderr.contains("no member \"X\""), "{}", refused.stderr);
     // The test resumes C explicitly, so the result does not depend on the machine's speed.
@@ -177,7 +177,7 @@ fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     up.ctl_ok(&["kill", "B"]);
     pair_at(&mut up, "A");
     let status = up.ctl_ok(&["status"]);
-    let of_old_view = |m: &Value| m["member"] == "C" && m["view"] == whole["view"];
+    let of_old_view = |m: &Value| m["member"] == "C" && m["view"] == full_view["view"];
     assert!(status["data"].as_array().is_some_and(|l| l.iter().any(of_old_view)), "{status}");
     up.ctl_ok(&["pause", "C", "0s"]);
     pair_at(&mut up, "C");

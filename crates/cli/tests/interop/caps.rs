@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Time that a sender waits before it requests credit (`max_block_time` of MFC and UFC).
 const MAX_BLOCK_TIME: Duration = Duration::from_millis(500);
 
-const LOAD: Duration = Duration::from_secs(120);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A load that needs many replenishments: 20 MB of multicasts and 20 MB of unicasts.
 const MESSAGES: u64 = 5_000;
@@ -87,7 +87,7 @@ fn load(from: &Peer, to: &Peer, round: u64) {
     from.send_line(&format!("mcastn {MESSAGES} {SIZE}"));
     from.send_line(&format!("ucastn {} {MESSAGES} {SIZE}", to.name));
     for kind in ["multicast", "unicast"] {
-        to.expect_any(&format!("^got {kind} {} {} ", from.name, round * MESSAGES), LOAD);
+        to.expect_any(&format!("^got {kind} {} {} ", from.name, round * MESSAGES), LOAD_TIMEOUT);
     }
 }
 

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The set of ignored members, shared between clones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cut(Arc<Mutex<Vec<Uuid>>>);
+pub(crate) struct PartitionFilter(Arc<Mutex<Vec<Uuid>>>);
 
-impl Cut {
+impl PartitionFilter {
     /// Replaces the set of ignored members.
     pub(crate) fn ignore(&self, members: impl Iterator<Item = Address>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = members.map(Uuid::from).collect();
@@ -24,7 +24,7 @@ impl Cut {
     }
 }
 
-impl Protocol for Cut {
+impl Protocol for PartitionFilter {
     fn spec(&self) -> Spec {
         Spec {
             name: "CUT",

@@ -42,41 +42,41 @@ fn java_entries(peer: &Peer) -> Vec<String> {
 }
 
 /// Two Java and two Rust members that joined alternately.
-struct Four {
+struct MixedGroup {
     java: Vec<Peer>,
     rust: Vec<ValueMap>,
 }
 
-impl Four {
+impl MixedGroup {
     /// Starts the members. `first` (`java` or `rust`) is the kind of the coordinator, which
     /// provides the initial state.
-    fn new(world: &World, first: &str) -> Four {
-        let mut four = Four { java: Vec::new(), rust: Vec::new() };
+    fn new(world: &World, first: &str) -> MixedGroup {
+        let mut group = MixedGroup { java: Vec::new(), rust: Vec::new() };
         let others = if first == "java" { "rust" } else { "java" };
         for (i, kind) in [first, others, first, others].into_iter().enumerate() {
             match kind {
                 "java" => {
                     let peer = world.java_map(&format!("J{i}"));
                     peer.expect_line("^joined");
-                    four.java.push(peer);
+                    group.java.push(peer);
                 }
                 _ => {
                     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
                     let channel = Channel::builder(config).name(format!("R{i}"));
                     let map = Map::builder(channel).timeout(TIMEOUT);
-                    four.rust.push(block_on(map.open(&world.cluster)).expect("the member joins"));
+                    group.rust.push(block_on(map.open(&world.cluster)).expect("the member joins"));
                 }
             }
             if i == 0 {
-                four.first_entries(kind);
+                group.first_entries(kind);
             }
         }
         let end = Instant::now() + TIMEOUT;
-        while four.rust.iter().any(|m| m.channel().view().members().len() < 4) {
+        while group.rust.iter().any(|m| m.channel().view().members().len() < 4) {
             assert!(Instant::now() < end, "timed out waiting for the full view");
             thread::sleep(Duration::from_millis(20));
         }
-        four
+        group
     }
 
     /// Puts a value of every type into the first member's map before the others join.
@@ -137,32 +137,32 @@ const BY_JAVA: [(&str, &str, Option<&str>); 8] = [
     ("putAll string:k string:x string:l string:y", "", Some("string:x")),
 ];
 
-fn java_changes(four: &Four, table: &mut Table) {
+fn java_changes(group: &MixedGroup, table: &mut Table) {
     let key = ObjectValue::Str("k".into());
     for (change, result, then) in BY_JAVA {
-        let output = four.java[1].request(change);
+        let output = group.java[1].request(change);
         let output: Vec<&String> = output.iter().filter(|l| l.starts_with("result")).collect();
         let expected: Vec<String> =
             (!result.is_empty()).then(|| format!("result {result}")).into_iter().collect();
         assert_eq!(output, expected.iter().collect::<Vec<_>>(), "{change}");
-        for m in &four.rust {
+        for m in &group.rust {
             assert_eq!(
                 m.get(&key).expect("a value").as_ref().map(text).as_deref(),
                 then,
                 "{change}"
             );
         }
-        four.agree();
+        group.agree();
         table.line(&format!("| Java | `{change}` | `{result}` | `{}` |", then.unwrap_or("-")));
     }
 }
 
-fn rust_changes(four: &Four, table: &mut Table) {
-    let map = &four.rust[1];
+fn rust_changes(group: &MixedGroup, table: &mut Table) {
+    let map = &group.rust[1];
     let (k, n) = (|| ObjectValue::Str("k".into()), ObjectValue::Int);
     let shown = |v: Option<ObjectValue>| v.as_ref().map_or_else(|| "null".to_owned(), text);
     let mut row = |operation: &str, result: String| {
-        four.agree();
+        group.agree();
         let then = map.get(&k()).expect("a value").as_ref().map_or_else(|| "-".to_owned(), text);
         table.line(&format!("| Rust | `{operation}` | `{result}` | `{then}` |"));
         (result, then)
@@ -186,14 +186,14 @@ fn rust_changes(four: &Four, table: &mut Table) {
 }
 
 /// All four members write the same ten keys concurrently.
-fn all_change(four: &Four, table: &mut Table) {
+fn all_change(group: &MixedGroup, table: &mut Table) {
     const TIMES: i32 = 100;
     let began = Instant::now();
     thread::scope(|scope| {
-        for j in &four.java {
+        for j in &group.java {
             scope.spawn(move || j.request(&format!("many int:{TIMES}")));
         }
-        for m in &four.rust {
+        for m in &group.rust {
             scope.spawn(move || {
                 for i in 0..TIMES {
                     let key = ObjectValue::Str(format!("key {}", i % 10));
@@ -202,7 +202,7 @@ fn all_change(four: &Four, table: &mut Table) {
             });
         }
     });
-    let entries = four.agree().len();
+    let entries = group.agree().len();
     table.line(&format!(
         "\nEach member made {TIMES} concurrent writes to ten keys in {:.1} s. All replicas have \
          the same {entries} entries.",
@@ -217,8 +217,8 @@ fn two_members_of_each_kind_share_a_map() {
     for (transport, first) in [("udp", "rust"), ("tcp", "java")] {
         let Some(world) = World::new(transport) else { return };
         let world = world.with_total_order();
-        let four = Four::new(&world, first);
-        let entries = four.agree();
+        let group = MixedGroup::new(&world, first);
+        let entries = group.agree();
         assert_eq!(entries.len(), 8, "joining members must have the initial entries: {entries:?}");
         table.line(&format!(
             "\n## {transport}.xml with SEQUENCER\n\nThe first member runs {}. The others \
@@ -226,10 +226,10 @@ fn two_members_of_each_kind_share_a_map() {
              | member | operation | result | new value of `k` |\n|---|---|---|---|",
             if first == "java" { "JGroups" } else { "rgroups" }
         ));
-        java_changes(&four, &mut table);
-        rust_changes(&four, &mut table);
-        all_change(&four, &mut table);
-        of = Some(versions(&four.java[..1]));
+        java_changes(&group, &mut table);
+        rust_changes(&group, &mut table);
+        all_change(&group, &mut table);
+        of = Some(versions(&group.java[..1]));
     }
     if let Some(mut of) = of {
         of.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));

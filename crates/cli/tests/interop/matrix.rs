@@ -20,10 +20,10 @@ const LARGE: u64 = 5_000_000;
 
 /// For stacks with STABLE: each member starts a round every 5 s on average. The stock 50 s is too
 /// long for a test.
-const ROUNDS: &str = "STABLE.desired_avg_gossip=5000";
+const STABLE_INTERVAL: &str = "STABLE.desired_avg_gossip=5000";
 
 /// Timeout for a load on a busy machine.
-const LOAD: Duration = Duration::from_secs(240);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[test]
 fn udp_with_a_java_coordinator() {
@@ -71,24 +71,24 @@ fn run(stack: &'static str, names: [&str; 4]) {
     let mut table = Table::new(&format!("{stack}-{first}-coordinator"));
     table.line(&format!("{stack}.xml; members in the order of joining: {}\n", names.join(", ")));
     table.line("| step | took |\n|---|---|");
-    let members = joined(&world, names);
+    let members = start_group(&world, names);
     table.timed("four members, one view everywhere");
     for java in of_kind(&members, 'J') {
         java.request("lossy 0.01");
     }
-    loads(&members);
+    exchange_load(&members);
     table.timed(&format!(
         "{MULTICASTS} multicasts and {} unicasts of each member, 1 % of packets lost: all \
          delivered once, in order and intact",
         3 * UNICASTS
     ));
-    large(&members);
+    exchange_large_messages(&members);
     table.timed("5 MB from Java to all and from Rust to all");
     for (provider, requester) in [("J1", "R2"), ("R1", "J2")] {
         state(named(&members, provider), named(&members, requester));
     }
     table.timed("a state of 3 MB from Java to Rust and from Rust to Java");
-    purged(&members);
+    await_purge(&members);
     table.timed("every member, Java and Rust, has purged its retransmission buffers");
     for (slow, sender) in [("R1", "J1"), ("J1", "R2")] {
         stopped_consumer(&members, slow, sender);
@@ -98,12 +98,12 @@ fn run(stack: &'static str, names: [&str; 4]) {
     let mut hashes = String::new();
     compare_streams(&members, &mut hashes);
     // No member was suspected: the four join views are the only views.
-    for (place, m) in members.iter().enumerate() {
+    for (position, m) in members.iter().enumerate() {
         let views =
             m.lines().into_iter().filter(|l| l.starts_with("view ") || l.starts_with("merge "));
         let views: Vec<String> = views.collect();
         let expected: Vec<String> =
-            (place..4).map(|id| format!("view {id} {}", names[..=id].join(","))).collect();
+            (position..4).map(|id| format!("view {id} {}", names[..=id].join(","))).collect();
         assert_eq!(views, expected, "{}", m.name);
     }
     let members = departures(members, names, &mut table);
@@ -118,22 +118,22 @@ fn run(stack: &'static str, names: [&str; 4]) {
 }
 
 /// Starts the four members in order and waits for the common view.
-fn joined(world: &World, names: [&str; 4]) -> Vec<Peer> {
+fn start_group(world: &World, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
-    let rounds: &[&str] = if world.stack.ends_with("-new") { &[] } else { &[ROUNDS] };
+    let rounds: &[&str] = if world.stack.ends_with("-new") { &[] } else { &[STABLE_INTERVAL] };
     let lossy = [&["DISCARD.up=0.01", "DISCARD.down=0.01"], rounds].concat();
     // JGroups sends one discovery request, and founds its own group if the request or the response
     // is lost. At 1 % loss that happens in about every tenth run.
     let discovery = if world.transport == "udp" { "PING" } else { "TCPPING" };
     let runs = format!("{discovery}.num_discovery_runs=4");
     let java = [&[runs.as_str()], rounds].concat();
-    for (place, name) in names.iter().enumerate() {
+    for (position, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
-            true => world.stock_java(name, place as u16, &java),
-            false => world.stock_rust(name, place as u16, &lossy),
+            true => world.stock_java(name, position as u16, &java),
+            false => world.stock_rust(name, position as u16, &lossy),
         });
         for m in &members {
-            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {position} {}$", names[..=position].join(",")));
         }
     }
     members
@@ -147,7 +147,7 @@ pub(crate) fn named<'a>(members: &'a [Peer], name: &str) -> &'a Peer {
     members.iter().find(|m| m.name == name).expect("one of the four")
 }
 
-fn loads(members: &[Peer]) {
+fn exchange_load(members: &[Peer]) {
     for m in members {
         for from in members {
             m.send_line(&format!("expect multicast {} {MULTICASTS}", from.name));
@@ -164,22 +164,22 @@ fn loads(members: &[Peer]) {
     }
     for m in members {
         for from in members {
-            m.expect_any(&format!("^got multicast {} {MULTICASTS} ", from.name), LOAD);
+            m.expect_any(&format!("^got multicast {} {MULTICASTS} ", from.name), LOAD_TIMEOUT);
             if from.name != m.name {
-                m.expect_any(&format!("^got unicast {} {UNICASTS} ", from.name), LOAD);
+                m.expect_any(&format!("^got unicast {} {UNICASTS} ", from.name), LOAD_TIMEOUT);
             }
         }
     }
 }
 
-fn large(members: &[Peer]) {
+fn exchange_large_messages(members: &[Peer]) {
     for sender in ["J1", "R1"] {
         for m in members {
             m.send_line(&format!("expect multicast {sender} {}", MULTICASTS + 1));
         }
         named(members, sender).send_line(&format!("mcastn 1 {LARGE}"));
         for m in members {
-            m.expect_any(&format!("^got multicast {sender} {} ", MULTICASTS + 1), LOAD);
+            m.expect_any(&format!("^got multicast {sender} {} ", MULTICASTS + 1), LOAD_TIMEOUT);
         }
     }
 }
@@ -193,7 +193,7 @@ fn state(provider: &Peer, requester: &Peer) {
 
 /// Waits until no member retains messages for retransmission. All messages have been delivered, so
 /// a stability round purges them, or acknowledgements do in a stack without STABLE.
-fn purged(members: &[Peer]) {
+fn await_purge(members: &[Peer]) {
     let end = Instant::now() + 2 * TIMEOUT;
     loop {
         let kept: Vec<(&str, u64)> = members.iter().map(|m| (m.name.as_str(), kept(m))).collect();
@@ -223,8 +223,8 @@ fn stopped_consumer(members: &[Peer], slow: &str, sender: &str) {
     let all = sender.prints(&format!("^done {load}$"), Duration::from_secs(4));
     assert!(!all, "{} sent {SENT} messages to {}, which does not consume", sender.name, slow.name);
     slow.send_line("resume");
-    sender.expect_any(&format!("^done {load}$"), LOAD);
-    slow.expect_any(&format!("^got unicast {} {} ", sender.name, UNICASTS + SENT), LOAD);
+    sender.expect_any(&format!("^done {load}$"), LOAD_TIMEOUT);
+    slow.expect_any(&format!("^got unicast {} {} ", sender.name, UNICASTS + SENT), LOAD_TIMEOUT);
 }
 
 /// Compares the count, size and content hash of every stream at its sender and receivers, and

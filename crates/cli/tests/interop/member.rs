@@ -4,7 +4,7 @@
 //! The member runs in its own process: this test binary, started again for the single test
 //! `member_process` with the member's arguments in an environment variable.
 
-use crate::cut::Cut;
+use crate::cut::PartitionFilter;
 use rgroups::{Address, Channel, Config, ConfigLoader, Event, Events, Flags, Message, SendError};
 use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::protocols::faults::DiscardConfig;
@@ -70,7 +70,7 @@ struct Member {
     channel: Channel,
     ledger: Arc<Mutex<Ledger>>,
     paused: Arc<watch::Sender<bool>>,
-    cut: Cut,
+    cut: PartitionFilter,
 }
 
 /// Runs the member and exits the process if `MEMBER_ENV` is set. Otherwise returns immediately.
@@ -90,7 +90,7 @@ pub(crate) fn run_if_requested() {
 }
 
 /// Loads a JGroups configuration file with the same properties that the Java members get.
-fn config(words: &[&str], cut: &Cut) -> Config {
+fn config(words: &[&str], cut: &PartitionFilter) -> Config {
     let file = std::path::Path::new(words[0]).file_name().and_then(|f| f.to_str());
     let udp = !file.is_some_and(|f| f.starts_with("tcp"));
     let transport = if udp { "UDP" } else { "TCP" };
@@ -116,7 +116,7 @@ fn config(words: &[&str], cut: &Cut) -> Config {
 }
 
 async fn run(words: &[&str]) {
-    let cut = Cut::default();
+    let cut = PartitionFilter::default();
     let builder = Channel::builder(config(words, &cut)).name(words[2]);
     emit(&format!("versions rgroups {}", env!("CARGO_PKG_VERSION")));
     let (channel, events) = builder.connect(words[1]).await.expect("a group to join");
@@ -129,12 +129,16 @@ async fn run(words: &[&str]) {
     while let Ok(Some(line)) = lines.next_line().await {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
-            ["steady", "off"] => steady = stopped(steady).await,
+            ["steady", "off"] => steady = stop_steady_sender(steady).await,
             ["steady", pause, size, ..] => {
                 let to: Vec<String> = words[3..].iter().map(|w| (*w).to_owned()).collect();
                 let (stop, stop_signal) = watch::channel(false);
-                let sender =
-                    member.clone().steadily(number(pause), number(size) as usize, to, stop_signal);
+                let sender = member.clone().send_steadily(
+                    number(pause),
+                    number(size) as usize,
+                    to,
+                    stop_signal,
+                );
                 steady = Some((stop, tokio::spawn(sender)));
             }
             ["leave"] => {
@@ -151,7 +155,7 @@ async fn run(words: &[&str]) {
 /// The task of the `steady` command, and its stop signal.
 type Steady = Option<(watch::Sender<bool>, tokio::task::JoinHandle<()>)>;
 
-async fn stopped(steady: Steady) -> Steady {
+async fn stop_steady_sender(steady: Steady) -> Steady {
     if let Some((stop, task)) = steady {
         stop.send_replace(true);
         task.await.expect("sending does not fail");
@@ -185,7 +189,7 @@ pub(crate) fn contents(number: u64, size: usize, from: &str, to: &str) -> Vec<u8
 }
 
 /// Returns the summary line of a stream that consists of this one payload.
-pub(crate) fn only(payload: &[u8]) -> String {
+pub(crate) fn single_payload_summary(payload: &[u8]) -> String {
     let mut stream = Stream::default();
     stream.add(payload);
     stream.show()
@@ -224,13 +228,13 @@ impl Member {
             }
             ["state", size] => {
                 let state = contents(0, number(size) as usize, self.channel.name(), "state");
-                emit(&format!("state {}", only(&state)));
+                emit(&format!("state {}", single_payload_summary(&state)));
                 self.ledger().state = state;
             }
             ["fetch", from] => {
                 let fetched = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
                 let state = fetched.await.expect("a state").expect("another member provides it");
-                emit(&format!("state {}", only(state.bytes())));
+                emit(&format!("state {}", single_payload_summary(state.bytes())));
             }
             ["tries", from] => {
                 let request = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
@@ -284,7 +288,13 @@ impl Member {
     }
 
     /// Repeatedly sends one multicast and one unicast to each member of `to`, `pause` ms apart.
-    async fn steadily(self, pause: u64, size: usize, to: Vec<String>, stop: watch::Receiver<bool>) {
+    async fn send_steadily(
+        self,
+        pause: u64,
+        size: usize,
+        to: Vec<String>,
+        stop: watch::Receiver<bool>,
+    ) {
         while !*stop.borrow() {
             self.send("all", size).await;
             for member in &to {

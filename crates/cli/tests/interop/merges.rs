@@ -100,13 +100,13 @@ fn run(stack: &'static str) {
 /// Starts the four members, which send numbered multicasts and unicasts continuously.
 fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
-    for (place, name) in names.iter().enumerate() {
+    for (position, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
-            true => world.stock_java(name, place as u16, &[&SETTINGS[..], &JAVA].concat()),
-            false => world.stock_rust(name, place as u16, &SETTINGS),
+            true => world.stock_java(name, position as u16, &[&SETTINGS[..], &JAVA].concat()),
+            false => world.stock_rust(name, position as u16, &SETTINGS),
         });
         for m in &members {
-            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {position} {}$", names[..=position].join(",")));
         }
     }
     for m in &members {
@@ -117,12 +117,12 @@ fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
 }
 
 /// Sequence numbers of delivered messages, by kind (`multicast` or `unicast`) and sender.
-type Numbers<'a> = BTreeMap<(&'a str, &'a str), Vec<u64>>;
+type Seqnos<'a> = BTreeMap<(&'a str, &'a str), Vec<u64>>;
 
 /// One partition and merge.
 struct Round<'a> {
     members: &'a [Peer],
-    number: usize,
+    index: usize,
     /// Each member's output line count before the partition (`began`) and at healing (`healed`).
     began: Vec<usize>,
     healed: Vec<usize>,
@@ -132,9 +132,9 @@ struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    fn new(members: &'a [Peer], number: usize) -> Self {
+    fn new(members: &'a [Peer], index: usize) -> Self {
         let (healed, sent_apart, sent_together) = Default::default();
-        Round { members, number, began: line_counts(members), healed, sent_apart, sent_together }
+        Round { members, index, began: line_counts(members), healed, sent_apart, sent_together }
     }
 
     fn run(mut self, table: &mut Table) -> Duration {
@@ -148,7 +148,7 @@ impl<'a> Round<'a> {
         let cut = cut.elapsed();
         for m in self.members {
             for to in self.others(m, false) {
-                m.request(&format!("beyond {to} beyond-{}", self.number));
+                m.request(&format!("beyond {to} beyond-{}", self.index));
             }
         }
         self.healed = line_counts(self.members);
@@ -163,7 +163,7 @@ impl<'a> Round<'a> {
         let leader = merged[0].split([' ', ',']).nth(2).expect("a member");
         table.line(&format!(
             "| {} | {} / {} | {:.1} s | {:.1} s | {leader} | {to_java} | {to_rust} |",
-            self.number + 1,
+            self.index + 1,
             halves[0],
             halves[1],
             cut.as_secs_f64(),
@@ -185,11 +185,11 @@ impl<'a> Round<'a> {
         [first, second]
     }
 
-    /// Returns the other members of `m`'s half if `here` is true, otherwise the other half.
-    fn others(&self, m: &Peer, here: bool) -> Vec<&str> {
+    /// Returns the other members of `m`'s half if `same_half` is true, otherwise the other half.
+    fn others(&self, m: &Peer, same_half: bool) -> Vec<&str> {
         let half = self.half(m);
         let names = self.members.iter().map(|o| o.name.as_str()).filter(|o| *o != m.name);
-        names.filter(|o| half.contains(o) == here).collect()
+        names.filter(|o| half.contains(o) == same_half).collect()
     }
 
     /// Waits until new messages arrive in all directions.
@@ -226,10 +226,10 @@ impl<'a> Round<'a> {
                 assert!(from_java, "{}: {line}: sent to a member outside the view", m.name);
                 late[usize::from(!m.name.starts_with('J'))] += 1;
             }
-            let (before, after) = (numbers(apart), numbers(together));
+            let (before, after) = (seqnos(apart), seqnos(together));
             for (s, from) in self.members.iter().enumerate() {
-                let of = |kind, numbers: &Numbers| {
-                    numbers.get(&(kind, from.name.as_str())).cloned().unwrap_or_default()
+                let of = |kind, seqnos: &Seqnos| {
+                    seqnos.get(&(kind, from.name.as_str())).cloned().unwrap_or_default()
                 };
                 let context = format!("{}, of {}", m.name, from.name);
                 let multicasts = [of("multicast", &before), of("multicast", &after)];
@@ -281,21 +281,21 @@ fn sent(m: &Peer) -> BTreeMap<String, u64> {
     words.map(|w| (w[0].to_owned(), w[1].parse().expect("a number"))).collect()
 }
 
-fn numbers(lines: &[String]) -> Numbers<'_> {
-    let mut numbers = Numbers::new();
+fn seqnos(lines: &[String]) -> Seqnos<'_> {
+    let mut seqnos = Seqnos::new();
     for line in lines {
         let words: Vec<&str> = line.split(' ').collect();
-        if let [kind @ ("multicast" | "unicast"), from, number] = words[..]
-            && let Ok(number) = number.parse()
+        if let [kind @ ("multicast" | "unicast"), from, seqno] = words[..]
+            && let Ok(seqno) = seqno.parse()
         {
-            numbers.entry((kind, from)).or_default().push(number);
+            seqnos.entry((kind, from)).or_default().push(seqno);
         }
     }
-    numbers
+    seqnos
 }
 
 /// Asserts that the sequence numbers have no gap and no duplicate.
-fn assert_contiguous(numbers: &[u64], context: &str) {
-    let gap = numbers.windows(2).find(|w| w[1] != w[0] + 1);
+fn assert_contiguous(seqnos: &[u64], context: &str) {
+    let gap = seqnos.windows(2).find(|w| w[1] != w[0] + 1);
     assert_eq!(gap, None, "{context}");
 }

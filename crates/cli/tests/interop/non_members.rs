@@ -48,12 +48,12 @@ fn take_over_port(dying: &Peer, successor: &Peer, world: &World) {
 }
 
 /// Runs a Rust-only group next to the same non-members. The group uses reference digests in STABLE,
-/// repairs the tail of the crashed member, and transfers state in chunks.
+/// repairs the last multicasts of the crashed member, and transfers state in chunks.
 fn run_rust_only(transport: &'static str) {
     let Some(world) = World::new(transport) else { return };
     let often = ["STABLE.desired_avg_gossip=200", "STABLE.max_bytes=20000", "states=STATE"];
-    let [first, second, dying] = [("R1", 0), ("R2", 1), ("R3", 2)].map(|(name, place)| {
-        let member = world.stock_rust(name, place, &often);
+    let [first, second, dying] = [("R1", 0), ("R2", 1), ("R3", 2)].map(|(name, port_offset)| {
+        let member = world.stock_rust(name, port_offset, &often);
         member.expect_line("^joined");
         member
     });
@@ -87,10 +87,10 @@ fn run_rust_only(transport: &'static str) {
 
 fn run(transport: &'static str) {
     let Some(world) = World::new(transport) else { return };
-    let [java, rust, dying] = [("J", 0), ("R1", 1), ("R2", 2)].map(|(name, place)| {
+    let [java, rust, dying] = [("J", 0), ("R1", 1), ("R2", 2)].map(|(name, port_offset)| {
         let member = match name {
-            "J" => world.stock_java(name, place, &[]),
-            _ => world.stock_rust(name, place, &[]),
+            "J" => world.stock_java(name, port_offset, &[]),
+            _ => world.stock_rust(name, port_offset, &[]),
         };
         member.expect_line("^joined");
         member

@@ -1,4 +1,5 @@
 //! SEQUENCER: two Java and two Rust members multicast concurrently, and the sequencer is killed.
+//! The "tail" is the last multicasts that the sequencer sent before it died.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::table::{Table, versions, warnings};
@@ -59,13 +60,13 @@ fn mixed_group_keeps_total_order_on_sequencer_crash() {
 
 fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
-    for (place, name) in names.iter().enumerate() {
+    for (position, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
             true => world.java(name),
-            false => world.rust(name, place as u16),
+            false => world.rust(name, position as u16),
         });
         for m in &members {
-            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {position} {}$", names[..=position].join(",")));
         }
     }
     members
@@ -224,10 +225,10 @@ fn reported_unknown_tail(m: &Peer, sequencer: &str) -> bool {
     m.lines().iter().take_while(|l| !l.starts_with("view 4 ")).any(|l| *l == event)
 }
 
-/// Waits until all of `members` have delivered multicast `number` of `from`.
-fn await_delivery(members: &[Peer], from: &Peer, number: u64) {
+/// Waits until all of `members` have delivered multicast `seqno` of `from`.
+fn await_delivery(members: &[Peer], from: &Peer, seqno: u64) {
     for m in members {
-        m.expect_any(&format!("^multicast {} {number:08}", from.name), TIMEOUT);
+        m.expect_any(&format!("^multicast {} {seqno:08}", from.name), TIMEOUT);
     }
 }
 
@@ -262,8 +263,8 @@ fn multicasts(m: &Peer) -> Vec<Multicast> {
     let delivered = lines.iter().filter_map(|l| l.strip_prefix("multicast "));
     delivered
         .filter_map(|l| {
-            let (from, number) = l.split_once(' ')?;
-            Some((from.to_owned(), number.parse().ok()?))
+            let (from, seqno) = l.split_once(' ')?;
+            Some((from.to_owned(), seqno.parse().ok()?))
         })
         .collect()
 }

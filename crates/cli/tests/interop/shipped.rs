@@ -21,7 +21,7 @@ fn remaining_stock_files_work_in_a_mixed_group() {
     for file in FILES {
         for names in [["J", "R"], ["R", "J"]] {
             let Some(world) = World::new(file) else { return };
-            let members = exchanged(&world, names);
+            let members = exchange_messages(&world, names);
             hashes.push_str(&format!("| **{file}.xml, {}** | | | |\n", names.join(", ")));
             compare_streams(&members, &mut hashes);
             members[0].send_line("leave");
@@ -46,15 +46,15 @@ fn remaining_stock_files_work_in_a_mixed_group() {
     table.print(&versions(&all));
 }
 
-fn exchanged(world: &World, names: [&str; 2]) -> Vec<Peer> {
+fn exchange_messages(world: &World, names: [&str; 2]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
-    for (place, name) in names.iter().enumerate() {
+    for (position, name) in names.iter().enumerate() {
         members.push(match *name {
-            "J" => world.stock_java(name, place as u16, &[]),
-            _ => world.stock_rust(name, place as u16, &[]),
+            "J" => world.stock_java(name, position as u16, &[]),
+            _ => world.stock_rust(name, position as u16, &[]),
         });
         for m in &members {
-            m.expect_line(&format!("^view {place} {}$", names[..=place].join(",")));
+            m.expect_line(&format!("^view {position} {}$", names[..=position].join(",")));
         }
     }
     for (m, other) in [(0, 1), (1, 0)] {

@@ -63,8 +63,8 @@ fn run(world: &World, time: Duration) {
     let mut table = Table::new(&format!("{title}-{}", world.transport));
     let members: Vec<Peer> = (0u16..)
         .zip(permanent)
-        .map(|(place, name)| {
-            let member = start(world, name, place);
+        .map(|(port_offset, name)| {
+            let member = start(world, name, port_offset);
             member.expect_line("^joined");
             member
         })
@@ -80,13 +80,13 @@ fn run(world: &World, time: Duration) {
         let next = Instant::now() + change;
         match visitors.last().filter(|_| present) {
             Some(visitor) => leaves(visitor),
-            None => visitors.push(visits(world, visitors.len(), control)),
+            None => visitors.push(start_short_lived_member(world, visitors.len(), control)),
         }
         present = !present;
         for m in &members {
             let at = memory.entry(m.name.clone()).or_default();
             if began.elapsed() > WARM_UP.min(time / 4) {
-                at.push(number(&m.request("memory"), "memory "));
+                at.push(parse_value(&m.request("memory"), "memory "));
             }
         }
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
@@ -94,7 +94,7 @@ fn run(world: &World, time: Duration) {
     if let Some(visitor) = visitors.last().filter(|_| present) {
         leaves(visitor);
     }
-    settled(&members);
+    stop_and_drain(&members);
     let mut hashes = String::new();
     compare_streams(&members, &mut hashes);
     table.line(&format!(
@@ -128,15 +128,15 @@ fn run(world: &World, time: Duration) {
     table.print(&versions);
 }
 
-fn start(world: &World, name: &str, place: u16) -> Peer {
+fn start(world: &World, name: &str, port_offset: u16) -> Peer {
     match name.starts_with('J') {
-        true => world.stock_java(name, place, &[]),
-        false => world.stock_rust(name, place, &[]),
+        true => world.stock_java(name, port_offset, &[]),
+        false => world.stock_rust(name, port_offset, &[]),
     }
 }
 
 /// Starts a short-lived member. These alternate between Java and Rust and rotate through six ports.
-fn visits(world: &World, n: usize, control: bool) -> Peer {
+fn start_short_lived_member(world: &World, n: usize, control: bool) -> Peer {
     let name = format!("{}V{n}", if control || n.is_multiple_of(2) { 'J' } else { 'R' });
     let visitor = start(world, &name, 4 + n as u16 % 6);
     visitor.expect_line("^joined");
@@ -154,16 +154,16 @@ fn leaves(visitor: &Peer) {
 }
 
 /// Stops all senders and waits until every member has received all messages.
-fn settled(members: &[Peer]) {
+fn stop_and_drain(members: &[Peer]) {
     members.iter().for_each(|m| drop(m.request("steady off")));
     for sender in members {
         let sent = sender.request("tally");
         for to in members {
             if to.name != sender.name {
-                let count = number(&sent, &format!("sent {} ", to.name));
+                let count = parse_value(&sent, &format!("sent {} ", to.name));
                 to.send_line(&format!("expect unicast {} {count}", sender.name));
             }
-            let count = number(&sent, "sent all ");
+            let count = parse_value(&sent, "sent all ");
             to.send_line(&format!("expect multicast {} {count}", sender.name));
             to.expect_any(&format!("^got multicast {} {count} ", sender.name), TIMEOUT);
         }
@@ -175,9 +175,9 @@ fn settled(members: &[Peer]) {
     }
 }
 
-fn number(answer: &[String], start: &str) -> u64 {
-    let found = answer.iter().find_map(|l| l.strip_prefix(start)?.split(' ').next()?.parse().ok());
-    found.unwrap_or_else(|| panic!("no {start:?} in {answer:?}"))
+fn parse_value(reply: &[String], start: &str) -> u64 {
+    let found = reply.iter().find_map(|l| l.strip_prefix(start)?.split(' ').next()?.parse().ok());
+    found.unwrap_or_else(|| panic!("no {start:?} in {reply:?}"))
 }
 
 /// Asserts that median memory in the last third of the run is close to that in the first third. The

@@ -1,6 +1,6 @@
 //! State transfer with STATE and STATE_SOCK between Java and Rust members, in both directions.
 
-use crate::member::{contents, only};
+use crate::member::{contents, single_payload_summary};
 use crate::peer::{Peer, TIMEOUT};
 use crate::world::World;
 use rgroups::{Address, Config, Event, StatePart, StateReader, StateResponder, block_on, blocking};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const SIZE: usize = 9_000_000;
 
 /// Runs `test` for each protocol over each transport.
-fn worlds(mut test: impl FnMut(World)) {
+fn for_each_stack(mut test: impl FnMut(World)) {
     for transport in ["udp", "tcp"] {
         for state in ["STATE", "STATE_SOCK"] {
             let Some(world) = World::new(transport) else { return };
@@ -20,7 +20,10 @@ fn worlds(mut test: impl FnMut(World)) {
 }
 
 /// Connects an in-process Rust member that fetches the state when it joins.
-fn joins(world: &World, name: &str) -> (blocking::Channel, blocking::Events, StateReader) {
+fn join_with_state(
+    world: &World,
+    name: &str,
+) -> (blocking::Channel, blocking::Events, StateReader) {
     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
     let builder = rgroups::Channel::builder(config).name(name);
     blocking::connect_with_state_stream(builder, &world.cluster, TIMEOUT).expect("joins")
@@ -37,21 +40,21 @@ fn read(reader: &mut StateReader) -> (Option<Address>, Vec<u8>) {
     (reader.provider(), state)
 }
 
-fn holds(java: &Peer, size: usize) {
+fn set_java_state(java: &Peer, size: usize) {
     assert_eq!(java.request(&format!("state {size}")).len(), 1, "the provider has a state");
 }
 
 #[test]
 fn java_provides_state_to_rust() {
-    worlds(|world| {
+    for_each_stack(|world| {
         let java = world.java("J");
         java.expect_line("^joined");
-        holds(&java, SIZE);
+        set_java_state(&java, SIZE);
         java.send_line("mcast before");
         java.expect_line("^multicast J before");
         // The provider keeps sending during the transfer.
         java.send_line("steady 5 200");
-        let (_channel, mut events, mut reader) = joins(&world, "R");
+        let (_channel, mut events, mut reader) = join_with_state(&world, "R");
         let (_, state) = read(&mut reader);
         assert!(state == contents(0, SIZE, "J", "state"), "{} bytes", state.len());
         java.send_line("steady off");
@@ -89,14 +92,15 @@ fn provide(r: StateResponder) {
 
 #[test]
 fn rust_provides_state_to_java() {
-    worlds(|world| {
-        let (channel, events, mut reader) = joins(&world, "R");
+    for_each_stack(|world| {
+        let (channel, events, mut reader) = join_with_state(&world, "R");
         assert_eq!(read(&mut reader), (None, Vec::new()), "the first member gets no state");
         on_state_request(events, provide);
         let java = world.java("J");
         java.expect_line("^joined");
         java.send_line("fetch R");
-        let expected = format!("^state {}$", only(&contents(0, SIZE, "R", "state")));
+        let expected =
+            format!("^state {}$", single_payload_summary(&contents(0, SIZE, "R", "state")));
         java.expect_any(&expected, TIMEOUT);
         java.expect_line("^done fetch R");
         let message = rgroups::Message::multicast("after");
@@ -107,14 +111,14 @@ fn rust_provides_state_to_java() {
 
 #[test]
 fn transfer_fails_over_when_java_provider_is_killed() {
-    worlds(|world| {
+    for_each_stack(|world| {
         let first = world.java("J");
         first.expect_line("^joined");
         let second = world.java("K");
         second.expect_line("^view 1 J,K");
-        holds(&first, SIZE);
-        holds(&second, SIZE);
-        let (_channel, _events, mut reader) = joins(&world, "R");
+        set_java_state(&first, SIZE);
+        set_java_state(&second, SIZE);
+        let (_channel, _events, mut reader) = join_with_state(&world, "R");
         let begun = block_on(reader.next()).expect("the transfer starts");
         let Some(StatePart::Begins(from)) = begun else { panic!("{begun:?}") };
         assert!(matches!(block_on(reader.next()), Ok(Some(StatePart::Bytes(_)))));
@@ -129,11 +133,11 @@ fn transfer_fails_over_when_java_provider_is_killed() {
 
 #[test]
 fn java_provider_survives_a_cancelled_transfer() {
-    worlds(|world| {
+    for_each_stack(|world| {
         let java = world.java("J");
         java.expect_line("^joined");
-        holds(&java, SIZE);
-        let (channel, _events, mut reader) = joins(&world, "R");
+        set_java_state(&java, SIZE);
+        let (channel, _events, mut reader) = join_with_state(&world, "R");
         assert!(matches!(block_on(reader.next()), Ok(Some(StatePart::Begins(_)))));
         drop(reader);
         let mut again =

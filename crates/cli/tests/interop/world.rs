@@ -41,7 +41,7 @@ impl World {
             println!("skipped: RGROUPS_JGROUPS_CP is not set");
             return None;
         };
-        let class_path = format!("{}:{jgroups}", compiled(&jgroups).display());
+        let class_path = format!("{}:{jgroups}", compile_java_members(&jgroups).display());
         // FD_SOCK2 listens 100 ports above a member, so every second block of 100 is left free.
         // Concurrent test processes usually get different ranges.
         let n = NEXT.fetch_add(1, Ordering::Relaxed) % 110;
@@ -104,23 +104,24 @@ impl World {
     }
 
     fn java_planned(&self, class: &str, name: &str, xml: &str) -> Peer {
-        let plan = self.written(name, xml);
+        let plan = self.write_config(name, xml);
         let mut java = self.jvm(&[]);
         java.arg(class).arg(plan).args([name, &self.cluster]);
         Peer::start(name, java)
     }
 
     /// Writes a member's configuration file and returns its path.
-    fn written(&self, name: &str, plan: &str) -> PathBuf {
+    fn write_config(&self, name: &str, plan: &str) -> PathBuf {
         let file = scratch().join(format!("{}-{}-{name}.xml", self.transport, self.port));
         // JGroups' XML parser accepts only double quotes.
         std::fs::write(&file, plan.replace('\'', "\"")).expect("the scratch folder is writable");
         file
     }
 
-    /// Starts a JGroups member with the stock file, `place` ports above the group's first port.
-    pub(crate) fn stock_java(&self, name: &str, place: u16, settings: &[&str]) -> Peer {
-        self.stock_java_of(&self.cluster, name, place, settings, &[])
+    /// Starts a JGroups member with the stock file, `port_offset` ports above the group's first
+    /// port.
+    pub(crate) fn stock_java(&self, name: &str, port_offset: u16, settings: &[&str]) -> Peer {
+        self.stock_java_of(&self.cluster, name, port_offset, settings, &[])
     }
 
     /// Like `stock_java`, with a cluster name and system properties.
@@ -128,12 +129,12 @@ impl World {
         &self,
         cluster: &str,
         name: &str,
-        place: u16,
+        port_offset: u16,
         settings: &[&str],
         properties: &[&str],
     ) -> Peer {
         let mut java = self.jvm(properties);
-        java.arg(format!("-Dpeer.port={}", self.port + place));
+        java.arg(format!("-Dpeer.port={}", self.port + port_offset));
         java.args(["Peer", &format!("{}.xml", self.stack), name, cluster]).args(settings);
         Peer::start(name, java)
     }
@@ -230,27 +231,27 @@ impl World {
         file.to_str().expect("a UTF-8 path").to_owned()
     }
 
-    /// Starts a Rust member that accepts the commands of `Peer.java`, with the stock file, `place`
-    /// ports above the group's first port. Settings are `PROTOCOL.ATTRIBUTE=VALUE` or
+    /// Starts a Rust member that accepts the commands of `Peer.java`, with the stock file,
+    /// `port_offset` ports above the group's first port. Settings are `PROTOCOL.ATTRIBUTE=VALUE` or
     /// `states=PROTOCOL`.
-    pub(crate) fn stock_rust(&self, name: &str, place: u16, settings: &[&str]) -> Peer {
-        self.rust_with(self.file(), name, place, settings)
+    pub(crate) fn stock_rust(&self, name: &str, port_offset: u16, settings: &[&str]) -> Peer {
+        self.rust_with(self.file(), name, port_offset, settings)
     }
 
     /// Like `stock_rust`, with the stack that `java` uses.
-    pub(crate) fn rust(&self, name: &str, place: u16) -> Peer {
-        let file = self.written(name, &self.plan(""));
-        self.rust_with(file.to_string_lossy().into_owned(), name, place, &[])
+    pub(crate) fn rust(&self, name: &str, port_offset: u16) -> Peer {
+        let file = self.write_config(name, &self.plan(""));
+        self.rust_with(file.to_string_lossy().into_owned(), name, port_offset, &[])
     }
 
-    fn rust_with(&self, file: String, name: &str, place: u16, settings: &[&str]) -> Peer {
+    fn rust_with(&self, file: String, name: &str, port_offset: u16, settings: &[&str]) -> Peer {
         let transport = self.transport.to_uppercase();
         let mut words = vec![file, self.cluster.clone(), name.into()];
         words.push(match self.transport {
             "udp" => self.port.to_string(),
             _ => self.hosts("[", "]"),
         });
-        words.push(format!("{transport}.bind_port={}", self.port + place));
+        words.push(format!("{transport}.bind_port={}", self.port + port_offset));
         words.push(format!("{transport}.diag.enabled=false"));
         words.extend(settings.iter().map(|s| (*s).to_owned()));
         let mut rust = Command::new(std::env::current_exe().expect("the path of the test binary"));
@@ -265,7 +266,7 @@ fn scratch() -> PathBuf {
 }
 
 /// Compiles the Java members once and returns the class directory.
-fn compiled(jgroups: &str) -> &'static PathBuf {
+fn compile_java_members(jgroups: &str) -> &'static PathBuf {
     static CLASSES: OnceLock<PathBuf> = OnceLock::new();
     CLASSES.get_or_init(|| {
         let classes = scratch().join("peer");

@@ -10,19 +10,19 @@ crate::tests![
     partition_shorter_than_the_timeout_changes_no_view,
 ];
 
-const BOTH: [&str; 2] = ["udp", "tcp"];
+const TRANSPORTS: [&str; 2] = ["udp", "tcp"];
 
 fn partitions_run_independently_and_merge() {
-    for transport in BOTH {
+    for transport in TRANSPORTS {
         let world = World::new(transport);
-        let mut all = world.five(&[]);
-        world.cable("down");
+        let mut all = world.start_five_members(&[]);
+        world.set_bridge_link("down");
         let (left, right) = all.split_at_mut(3);
         left.iter_mut().for_each(|p| drop(view_of(p, &NAMES[..3])));
         right.iter_mut().for_each(|p| drop(view_of(p, &NAMES[3..])));
         exchange_messages(left, "here");
         exchange_messages(right, "there");
-        world.cable("up");
+        world.set_bridge_link("up");
         let healed = Instant::now();
         for p in &mut all {
             assert_eq!(view_of(p, &NAMES)["merge"], true);
@@ -33,14 +33,14 @@ fn partitions_run_independently_and_merge() {
 }
 
 fn disconnected_host_merges_back() {
-    for transport in BOTH {
+    for transport in TRANSPORTS {
         let world = World::new(transport);
-        let mut all = world.five(&[]);
+        let mut all = world.start_five_members(&[]);
         // Host 1 runs the coordinator.
-        world.plug(1, "down");
+        world.set_host_link(1, "down");
         all[1..].iter_mut().for_each(|p| drop(view_of(p, &NAMES[1..])));
         view_of(&mut all[0], &NAMES[..1]);
-        world.plug(1, "up");
+        world.set_host_link(1, "up");
         all.iter_mut().for_each(|p| drop(view_of(p, &NAMES)));
         exchange_messages(&mut all, "back");
     }
@@ -49,7 +49,7 @@ fn disconnected_host_merges_back() {
 /// Packets from E to A are dropped; all other paths work.
 fn one_way_failure_excludes_a_member_until_healed() {
     let world = World::new("tcp");
-    let mut all = world.five(&[]);
+    let mut all = world.start_five_members(&[]);
     world.blackhole("add", 5, 1);
     view_of(&mut all[0], &NAMES[..4]);
     exchange_messages(&mut all[..4], "without E");
@@ -59,14 +59,14 @@ fn one_way_failure_excludes_a_member_until_healed() {
 }
 
 fn partition_shorter_than_the_timeout_changes_no_view() {
-    for transport in BOTH {
+    for transport in TRANSPORTS {
         let world = World::new(transport);
-        let mut all = world.five(&[]);
+        let mut all = world.start_five_members(&[]);
         let before = world.sum(5, "CHANNEL.views");
-        world.cable("down");
+        world.set_bridge_link("down");
         // The partition must stay shorter than the failure detection timeout.
         std::thread::sleep(Duration::from_secs(2));
-        world.cable("up");
+        world.set_bridge_link("up");
         exchange_messages(&mut all, "still here");
         assert_eq!(world.sum(5, "CHANNEL.views"), before, "{transport}: a view was installed");
     }

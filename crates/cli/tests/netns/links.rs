@@ -1,7 +1,7 @@
 //! Separate addresses, slow links and small MTUs.
 
 use crate::common::Proc;
-use crate::world::{LONG, NAMES, World, exchange_messages, view_of};
+use crate::world::{FORM_TIMEOUT, NAMES, World, exchange_messages, view_of};
 use std::time::{Duration, Instant};
 
 crate::tests![
@@ -12,21 +12,21 @@ crate::tests![
     small_datagrams_cross_a_small_mtu_over_udp,
 ];
 
-const BOTH: [&str; 2] = ["udp", "tcp"];
+const TRANSPORTS: [&str; 2] = ["udp", "tcp"];
 
 fn members_on_separate_addresses_exchange_messages() {
-    for transport in BOTH {
+    for transport in TRANSPORTS {
         let world = World::new(transport);
-        let mut all = world.five(&[]);
+        let mut all = world.start_five_members(&[]);
         exchange_messages(&mut all, "hello");
     }
 }
 
 /// The new member reuses C's host and ports while C is still in the view.
 fn address_is_reused_immediately_after_a_kill() {
-    for transport in BOTH {
+    for transport in TRANSPORTS {
         let world = World::new(transport);
-        let mut all = world.five(&[]);
+        let mut all = world.start_five_members(&[]);
         all[2].kill();
         all[2] = world.member(3, "chat", "F", &[]);
         for p in &mut all {
@@ -60,20 +60,20 @@ fn send(world: &World, (count, size): (u64, u64), more: &[&str]) -> Duration {
     let sender = world.member(1, "send", "A", &args);
     let mut took = Duration::ZERO;
     for r in receivers {
-        let ended = r.end(2 * LONG);
+        let ended = r.end(2 * FORM_TIMEOUT);
         let summary = ended.object("summary");
         assert_eq!(ended.code, Some(0), "{ended:?}");
         assert_eq!(summary["messages"], count, "{summary}");
         assert_eq!(summary["bytes"], count * size, "{summary}");
         took = began.elapsed();
     }
-    assert_eq!(sender.end(LONG).code, Some(0));
+    assert_eq!(sender.end(FORM_TIMEOUT).code, Some(0));
     took
 }
 
 /// 8 Mbit/s is 1 MB/s, so 4 MB take four seconds over the slow link.
 fn slow_link_throttles_the_sender_without_loss() {
-    for transport in BOTH {
+    for transport in TRANSPORTS {
         let world = World::new(transport);
         world.throttle(4, "8mbit");
         let took = send(&world, (400, 10_000), &["-DMFC.max_credits=200k"]);

@@ -1,7 +1,7 @@
 //! A rolling restart of all members while all of them send.
 
 use crate::common::{Proc, names};
-use crate::world::{LONG, NAMES, World};
+use crate::world::{FORM_TIMEOUT, NAMES, World};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -78,7 +78,7 @@ impl Member {
     fn leave(&mut self) {
         let mut p = self.proc.take().expect("the member is running");
         p.close_input();
-        let ended = p.end(LONG);
+        let ended = p.end(FORM_TIMEOUT);
         assert_eq!(ended.code, Some(0), "{} left: {}", self.name, ended.stderr);
         self.take(&ended.stdout);
         self.warnings = ended.warnings();
@@ -87,7 +87,7 @@ impl Member {
 
 /// Reads the output of all members until `done` returns true.
 fn run(all: &mut [Member], mut done: impl FnMut(&[Member]) -> bool) {
-    let end = Instant::now() + 2 * LONG;
+    let end = Instant::now() + 2 * FORM_TIMEOUT;
     while !done(all) {
         assert!(Instant::now() < end, "timed out");
         all.iter_mut().for_each(Member::read);
@@ -153,7 +153,7 @@ fn all_members_are_restarted_one_by_one_under_load() {
         let has_all = |m: &Member| {
             live.iter().all(|s| m.got.get(s).is_some_and(|[_, last, _]| last + 1 == sent[s]))
         };
-        let end = Instant::now() + LONG;
+        let end = Instant::now() + FORM_TIMEOUT;
         while !all.iter().filter(|m| m.proc.is_some()).all(has_all) && Instant::now() < end {
             all.iter_mut().for_each(|m| m.command("tally"));
             std::thread::sleep(Duration::from_millis(200));

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// Timeout for a group to form on a busy machine.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Member names, in host order.
 pub(crate) const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
@@ -103,12 +103,12 @@ impl World {
     }
 
     /// Sets the link between the bridges `up` or `down`.
-    pub(crate) fn cable(&self, how: &str) {
+    pub(crate) fn set_bridge_link(&self, how: &str) {
         self.switch.ip(&format!("link set cable0 {how}"));
     }
 
     /// Sets the bridge port of a host `up` or `down`.
-    pub(crate) fn plug(&self, host: usize, how: &str) {
+    pub(crate) fn set_host_link(&self, host: usize, how: &str) {
         self.switch.ip(&format!("link set port{host} {how}"));
     }
 
@@ -194,11 +194,11 @@ impl World {
     }
 
     /// Starts a `chat` member on each host and waits for the common view.
-    pub(crate) fn five(&self, more: &[&str]) -> Vec<Proc> {
+    pub(crate) fn start_five_members(&self, more: &[&str]) -> Vec<Proc> {
         let mut all: Vec<Proc> = Vec::new();
         for (i, name) in NAMES.iter().enumerate() {
             let mut p = self.member(i + 1, "chat", name, more);
-            p.find(LONG, |v| v["type"] == "view" && names(v).len() == i + 1);
+            p.find(FORM_TIMEOUT, |v| v["type"] == "view" && names(v).len() == i + 1);
             all.push(p);
         }
         // The last member has already reported the full view.
@@ -211,10 +211,10 @@ impl World {
     /// Probes `attribute` until `members` members respond, and returns the sum of the values.
     pub(crate) fn sum(&self, members: usize, attribute: &str) -> u64 {
         let key = format!("jmx={attribute}");
-        let end = Instant::now() + LONG;
+        let end = Instant::now() + FORM_TIMEOUT;
         loop {
             let args = ["probe", "--bind", "10.77.0.1", "--timeout", "2s", &key];
-            let ended = self.start(1, &args).end(LONG);
+            let ended = self.start(1, &args).end(FORM_TIMEOUT);
             let responses: Vec<Value> =
                 ended.objects().into_iter().filter(|o| o["type"] == "member").collect();
             if responses.len() == members {
@@ -251,7 +251,7 @@ pub(crate) fn view_of(p: &mut Proc, members: &[&str]) -> Value {
         actual.sort_unstable();
         actual == members
     };
-    p.find(LONG, |v| v["type"] == "view" && same(v)).1
+    p.find(FORM_TIMEOUT, |v| v["type"] == "view" && same(v)).1
 }
 
 /// Makes every member multicast a line, and waits until all members have received all lines.
@@ -263,7 +263,7 @@ pub(crate) fn exchange_messages(all: &mut [Proc], label: &str) {
     for p in all.iter_mut() {
         let mut left: Vec<String> = (0..n).map(|i| format!("{label} {i}")).collect();
         while !left.is_empty() {
-            let (_, v) = p.find(LONG, |v| v["type"] == "message");
+            let (_, v) = p.find(FORM_TIMEOUT, |v| v["type"] == "message");
             left.retain(|text| v["text"] != **text);
         }
     }

@@ -54,16 +54,16 @@ thread_local! {
     static AMOUNTS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Returns `whole` in a full-size run and `usual` otherwise, and records the amount with its
+/// Returns `full_size` in a full-size run and `usual` otherwise, and records the amount with its
 /// `unit`.
-pub(crate) fn amount(usual: u64, whole: u64, unit: &str) -> u64 {
-    let n = if is_whole() { whole } else { usual };
+pub(crate) fn amount(usual: u64, full_size: u64, unit: &str) -> u64 {
+    let n = if is_full_size() { full_size } else { usual };
     AMOUNTS.with_borrow_mut(|all| all.push(format!("{} {unit}", table::grouped(n))));
     n
 }
 
 /// Returns whether the tests run at the full size that the requirements specify.
-fn is_whole() -> bool {
+fn is_full_size() -> bool {
     std::env::var("RGROUPS_REQUIREMENTS").is_ok_and(|value| value == "whole")
 }
 
@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         eprintln!("{}", problems.join("\n"));
         return ExitCode::FAILURE;
     }
-    if !arguments.list && is_whole() {
+    if !arguments.list && is_full_size() {
         table::print_amounts(&outcomes);
     }
     conclusion.exit_code()

@@ -1,8 +1,8 @@
 //! S0-22 to S0-25: stable messages are purged, stability runs by time and by volume, and a lagging
 //! member is named.
 
-use crate::s2::lone::{Lone, tagged, view_of};
-use crate::s2::{SECOND, cast, gauge, group, id, is_whole, reporting_after};
+use crate::s2::lone::{IsolatedMember, tagged, view_of};
+use crate::s2::{SECOND, cast, gauge, group, has_full_view, id, reporting_after};
 use rgroups_core::protocols::stable::StableConfig;
 use rgroups_core::stack::query::{StabilityGauge, WindowKind};
 use rgroups_core::types::attributes::ByteSize;
@@ -16,12 +16,12 @@ crate::tests![
     timed_reports_keep_their_average_and_are_spread_out => "S0-23";
     max_bytes_triggers_one_report_and_resets_the_count => "S0-24";
     sends_without_loopback_count_towards_max_bytes => "S0-24";
-    a_frozen_member_is_named_and_memory_stays_bounded => "S0-25";
+    paused_member_is_reported_and_memory_stays_bounded => "S0-25";
 ];
 
 const NAMES: [&str; 3] = ["A", "B", "C"];
 
-fn kept(c: &Cluster, at: &str) -> u64 {
+fn retained_messages(c: &Cluster, at: &str) -> u64 {
     gauge(c, at, "num_kept_messages")
 }
 
@@ -29,13 +29,14 @@ fn request_for_a_purged_message_gets_the_stability_vector() {
     let mut c = group(reporting_after(50_000).with("STABLE", "desired_avg_gossip", "5000"), &NAMES);
     cast(&mut c, "A", 100, 1_000);
     c.run_for(SECOND / 10);
-    assert!(c.run_until(60 * SECOND, |c| NAMES.iter().all(|n| kept(c, n) == 0)));
+    assert!(c.run_until(60 * SECOND, |c| NAMES.iter().all(|n| retained_messages(c, n) == 0)));
 
     // Between rgroups members, a retransmission request for a purged message gets the stability
     // vector as its response, at a limited rate.
     let view = view_of(2);
     let config = StableConfig { desired_avg_gossip: Duration::ZERO, max_bytes: ByteSize(12_800) };
-    let (mut a, mut b) = (Lone::new(1, &view, config.clone()), Lone::new(2, &view, config));
+    let (mut a, mut b) =
+        (IsolatedMember::new(1, &view, config.clone()), IsolatedMember::new(2, &view, config));
     for _ in 0..100 {
         a.cast(100);
     }
@@ -58,7 +59,7 @@ fn kind(m: &Message) -> Option<StableKind> {
     }
 }
 
-fn exchange(a: &mut Lone, b: &mut Lone) {
+fn exchange(a: &mut IsolatedMember, b: &mut IsolatedMember) {
     for _ in 0..10 {
         for m in a.sent() {
             b.arrive(tagged(1), m);
@@ -76,7 +77,7 @@ fn timed_reports_keep_their_average_and_are_spread_out() {
     let view = view_of(11);
     let mut in_second = vec![0u32; 50 * 2_000 + 100];
     for me in 2..=11 {
-        let mut member = Lone::new(me, &view, config.clone());
+        let mut member = IsolatedMember::new(me, &view, config.clone());
         let mut reports = 0u32;
         while reports < 2_000 {
             // Advances only to the next deadline, so that each report gets an exact time.
@@ -111,7 +112,7 @@ fn max_bytes_triggers_one_report_and_resets_the_count() {
     c.run_for(SECOND);
     assert_eq!(reports(&c), [1; 3]);
     assert!(NAMES.iter().all(|n| stability(&c, n).bytes == 0), "the byte counts are reset");
-    assert!(NAMES.iter().all(|n| kept(&c, n) == 0));
+    assert!(NAMES.iter().all(|n| retained_messages(&c, n) == 0));
 }
 
 fn sends_without_loopback_count_towards_max_bytes() {
@@ -123,7 +124,7 @@ fn sends_without_loopback_count_towards_max_bytes() {
     }
     c.run_for(SECOND);
     assert_eq!(gauge(&c, "B", "stable_sent") - before, 1);
-    assert!(NAMES.iter().all(|n| kept(&c, n) == 0));
+    assert!(NAMES.iter().all(|n| retained_messages(&c, n) == 0));
 }
 
 fn stability(c: &Cluster, at: &str) -> StabilityGauge {
@@ -142,11 +143,11 @@ fn retained(c: &Cluster, at: &str) -> u64 {
 }
 
 /// D is paused while A keeps sending.
-fn a_frozen_member_is_named_and_memory_stays_bounded() {
-    const ROUND: u64 = 50_000;
+fn paused_member_is_reported_and_memory_stays_bounded() {
+    const STABLE_MAX_BYTES: u64 = 50_000;
     const CREDITS: u64 = 50_000;
     let names = ["A", "B", "C", "D"];
-    let plan = reporting_after(ROUND)
+    let plan = reporting_after(STABLE_MAX_BYTES)
         .with("MFC", "max_credits", &CREDITS.to_string())
         .with("FD_ALL3", "timeout", "600000");
     let mut c = group(plan, &names);
@@ -154,15 +155,15 @@ fn a_frozen_member_is_named_and_memory_stays_bounded() {
     c.run_for(SECOND);
     c.freeze("D");
     let first = stability(&c, "A").oldest.expect("ten messages are not stable");
-    // The bound of invariant F1, for four members.
-    let ceiling = 4 * ROUND * 5 + CREDITS * 4;
+    // The size limit of the retransmission buffers (invariant F1), for four members.
+    let ceiling = 4 * STABLE_MAX_BYTES * 5 + CREDITS * 4;
     let mut peak = 0;
     for _ in 0..200 {
         cast(&mut c, "A", 2, 1_000);
         c.run_for(Duration::from_millis(100));
         peak = names[..3].iter().map(|n| retained(&c, n)).max().unwrap_or(0).max(peak);
     }
-    assert!(is_whole(&c, &names), "D is still a member");
+    assert!(has_full_view(&c, &names), "D is still a member");
     assert!(peak <= ceiling, "{peak} above {ceiling}");
     let gauge = stability(&c, "A");
     assert_eq!(gauge.waiting_for, [id(&c, "D")], "the member that delays stability");
@@ -170,7 +171,7 @@ fn a_frozen_member_is_named_and_memory_stays_bounded() {
     assert_eq!(oldest.sender, id(&c, "A"));
     assert_eq!(oldest, first, "the oldest is the same as twenty seconds ago");
     c.resume("D");
-    let settled = |c: &Cluster| names.iter().all(|n| kept(c, n) == 0);
+    let settled = |c: &Cluster| names.iter().all(|n| retained_messages(c, n) == 0);
     let done = c.run_until(120 * SECOND, settled);
-    assert!(done, "{:?}", names.map(|n| kept(&c, n)));
+    assert!(done, "{:?}", names.map(|n| retained_messages(&c, n)));
 }

@@ -1,4 +1,6 @@
-//! S0-21: members retain received messages and retransmit them after the sender has crashed.
+//! S0-21: members retain received messages and retransmit them after the sender has crashed. The
+//! "tail" is the last multicasts of the crashed sender, and the "holder" is the only survivor that
+//! received them.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};
@@ -30,10 +32,10 @@ fn run(seed: u64, holder_dies: bool) -> Run {
     let mut c = Cluster::new(Settings::new(seed, StackPlan::udp()));
     for (i, name) in names.iter().enumerate() {
         c.start(name);
-        let whole = |c: &Cluster| {
+        let all_joined = |c: &Cluster| {
             names[..=i].iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == i + 1))
         };
-        assert!(c.run_until(Duration::from_secs(20), whole), "seed {seed}: {name} joins");
+        assert!(c.run_until(Duration::from_secs(20), all_joined), "seed {seed}: {name} joins");
     }
     let sender = rng.below(members as u64) as usize;
     let holder = (sender + 1 + rng.below(members as u64 - 1) as usize) % members;
@@ -58,9 +60,12 @@ fn run(seed: u64, holder_dies: bool) -> Run {
         survivors.retain(|n| *n != names[holder]);
     }
     let left = survivors.clone();
-    let together =
+    let survivors_share_view =
         |c: &Cluster| left.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == left.len()));
-    assert!(c.run_until(Duration::from_secs(30), together), "seed {seed}: survivors' view");
+    assert!(
+        c.run_until(Duration::from_secs(30), survivors_share_view),
+        "seed {seed}: survivors' view"
+    );
     let violations = tails::check(c.history());
     assert!(violations.is_empty(), "seed {seed}: {violations:?}");
     Run { cluster: c, tail, survivors }

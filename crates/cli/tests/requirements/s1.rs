@@ -103,7 +103,8 @@ fn unrequested_retransmissions(c: &Cluster, number: i64) -> usize {
     repeats
 }
 
-/// X1: with `timeout=0` and all traffic dropped, JGroups' `send` returned normally after 1.85 s.
+/// Experiment X1: with `timeout=0` and all traffic dropped, JGroups' `send` returned normally after
+/// 1.85 s.
 fn total_loss_never_reports_success() {
     let mut c = group_of(2, 22, without_failure_detection().without("MERGE3"));
     c.partition(&[&["A"], &["B"]]);
@@ -115,8 +116,9 @@ fn total_loss_never_reports_success() {
     assert!(delivered_at(&c, "B", m).is_some());
 }
 
-/// X6: JGroups ran RSVP with a timeout of 3 s above MFC, which held the message for 5 s, and all
-/// traffic was dropped. `send` returned normally after 5.0 s, and no receiver had the message.
+/// Experiment X6: JGroups ran RSVP with a timeout of 3 s above MFC, which held the message for 5 s,
+/// and all traffic was dropped. `send` returned normally after 5.0 s, and no receiver had the
+/// message.
 fn a_message_that_was_never_admitted_is_not_sent() {
     let mut c = group_of(2, 23, StackPlan::udp().with("MFC", "max_credits", "10000"));
     busy(&mut c, "B", true);
@@ -169,7 +171,8 @@ fn suspicion_alone_does_not_end_the_wait() {
         Action::Drop,
         None,
     ));
-    let accused = |c: &Cluster| moment(c, |w| matches!(w, EventKind::Trace(Trace::Accused { .. })));
+    let accused =
+        |c: &Cluster| first_event_time(c, |w| matches!(w, EventKind::Trace(Trace::Accused { .. })));
     assert!(c.run_until(SECOND * 120, |c| accused(c).is_some()), "C is suspected");
     c.run_for(SECOND * 20);
     assert_eq!(c.view("A").expect("a view").members.len(), 3, "C is cleared");

@@ -10,7 +10,7 @@ use rgroups_sim::network::Link;
 
 crate::tests![
     flush_returns_after_all_earlier_messages_are_consumed => "S1-1";
-    a_flush_waits_for_an_application_and_names_it => "S1-1";
+    flush_waits_for_and_reports_a_non_consuming_member => "S1-1";
     flush_does_not_wait_for_departed_members => "S1-1";
     a_flush_costs_four_messages_for_each_other_member => "S1-1";
 ];
@@ -21,8 +21,8 @@ fn flush(c: &mut Cluster, member: &str, number: u32, timeout: Option<Duration>) 
     id
 }
 
-fn flushed(c: &Cluster, call: MessageId) -> Option<(usize, SyncOutcome)> {
-    match ended(c, call)? {
+fn flush_outcome(c: &Cluster, op_id: MessageId) -> Option<(usize, SyncOutcome)> {
+    match ended(c, op_id)? {
         (at, _, OpResult::Synced(o)) => Some((at, o.clone())),
         (_, _, other) => panic!("{other:?}"),
     }
@@ -46,18 +46,18 @@ fn flush_returns_after_all_earlier_messages_are_consumed() {
             c.run_for(MS);
         }
         let caller = names[(seed % 4) as usize];
-        let call = flush(&mut c, caller, 0, None);
+        let op_id = flush(&mut c, caller, 0, None);
         // The flush does not wait for messages sent after this point.
         cast(&mut c, "B", 500);
-        assert!(c.run_until(SECOND * 60, |c| flushed(c, call).is_some()), "seed {seed}");
-        let (end, o) = flushed(&c, call).expect("the wait has ended");
+        assert!(c.run_until(SECOND * 60, |c| flush_outcome(c, op_id).is_some()), "seed {seed}");
+        let (end, o) = flush_outcome(&c, op_id).expect("the wait has ended");
         assert_eq!((o.end, o.acknowledged.len()), (SyncEnd::Complete, 4));
         for m in sent {
             for member in names {
                 let at = if member == caller {
                     delivered_at(&c, member, m)
                 } else {
-                    taken_at(&c, member, m)
+                    consumed_at(&c, member, m)
                 };
                 assert!(at.is_some_and(|at| at < end), "seed {seed}: {member} lacks {m:?}");
             }
@@ -65,7 +65,7 @@ fn flush_returns_after_all_earlier_messages_are_consumed() {
     }
 }
 
-fn a_flush_waits_for_an_application_and_names_it() {
+fn flush_waits_for_and_reports_a_non_consuming_member() {
     let mut c = group(3, 61);
     busy(&mut c, "C", true);
     cast(&mut c, "B", 100);
@@ -73,21 +73,21 @@ fn a_flush_waits_for_an_application_and_names_it() {
     let short = flush(&mut c, "A", 0, Some(SECOND));
     let long = flush(&mut c, "A", 1, None);
     c.run_for(SECOND * 2);
-    let (_, o) = flushed(&c, short).expect("the flush has timed out");
+    let (_, o) = flush_outcome(&c, short).expect("the flush has timed out");
     assert_eq!((o.end, o.missing.len()), (SyncEnd::TimedOut, 1));
     assert_eq!(c.history().name_of(o.missing[0]), "C");
-    assert!(flushed(&c, long).is_none());
+    assert!(flush_outcome(&c, long).is_none());
     busy(&mut c, "C", false);
     c.run_for(MS * 50);
-    assert_eq!(flushed(&c, long).expect("C has consumed").1.end, SyncEnd::Complete);
+    assert_eq!(flush_outcome(&c, long).expect("C has consumed").1.end, SyncEnd::Complete);
 }
 
 fn flush_does_not_wait_for_departed_members() {
     let mut c = group(3, 62);
     c.power_off("C");
-    let call = flush(&mut c, "A", 0, None);
-    assert!(c.run_until(SECOND * 120, |c| flushed(c, call).is_some()));
-    let (_, o) = flushed(&c, call).expect("the wait has ended");
+    let op_id = flush(&mut c, "A", 0, None);
+    assert!(c.run_until(SECOND * 120, |c| flush_outcome(c, op_id).is_some()));
+    let (_, o) = flush_outcome(&c, op_id).expect("the wait has ended");
     assert_eq!((o.end, o.acknowledged.len(), o.left.len()), (SyncEnd::Complete, 2, 1));
 }
 
@@ -105,23 +105,24 @@ fn a_flush_costs_four_messages_for_each_other_member() {
         c.start_census();
         let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);
-        let (before, per_sender) = (rsvp(&c), total(&c));
+        let (before, per_sender) = (rsvp_message_count(&c), total_message_count(&c));
         assert_eq!(before, 2 * others, "one message and one acknowledgement per other member");
         c.run_for(SECOND * 10);
-        let (rsvp_before, total_before) = (rsvp(&c), total(&c));
-        let call = flush(&mut c, "A", 0, None);
-        assert!(c.run_until(SECOND, |c| flushed(c, call).is_some()));
-        let (flush, all) = (rsvp(&c) - rsvp_before, total(&c) - total_before);
+        let (rsvp_before, total_before) = (rsvp_message_count(&c), total_message_count(&c));
+        let op_id = flush(&mut c, "A", 0, None);
+        assert!(c.run_until(SECOND, |c| flush_outcome(c, op_id).is_some()));
+        let (flush, all) =
+            (rsvp_message_count(&c) - rsvp_before, total_message_count(&c) - total_before);
         assert_eq!((flush, all), (4 * others, 4 * others), "N = {n}, and nothing else");
         eprintln!("N = {n}: synchronous send {per_sender} messages, flush {all}");
     }
 }
 
-fn rsvp(c: &Cluster) -> u64 {
+fn rsvp_message_count(c: &Cluster) -> u64 {
     let census = c.network().census().expect("started earlier");
     census.iter().filter(|(label, _)| label.starts_with("RSVP")).map(|(_, n)| n).sum()
 }
 
-fn total(c: &Cluster) -> u64 {
+fn total_message_count(c: &Cluster) -> u64 {
     c.network().census().expect("started earlier").iter().map(|(_, n)| n).sum()
 }

@@ -127,12 +127,12 @@ fn gap_before_a_sync_message_is_requested_promptly() {
     }
     let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
     let took = complete(&mut c, m, SECOND);
-    // The longest round trip on this network is 0.6 ms, and each end needs a turn. A message that
-    // was only reordered gets one millisecond to arrive.
+    // The longest round trip on this network is 0.6 ms, and each end needs one event-loop
+    // iteration. A message that was only reordered gets one millisecond to arrive.
     assert!(took <= MS * 4, "{took:?}");
-    let sent =
-        moment(&c, |w| matches!(w, EventKind::Sent(id) if *id == m)).expect("the message was sent");
-    let requested = moment(
+    let sent = first_event_time(&c, |w| matches!(w, EventKind::Sent(id) if *id == m))
+        .expect("the message was sent");
+    let requested = first_event_time(
         &c,
         |w| matches!(w, EventKind::Trace(Trace::XmitRequested { range, .. }) if range.0 == next + 1),
     );
@@ -167,7 +167,8 @@ fn contiguous_ack_waits_for_earlier_messages() {
     assert!(received <= ROUND_TRIP && contiguous >= SECOND * 3, "{received:?} {contiguous:?}");
 }
 
-/// X4: JGroups returned after 8 ms, when only the out-of-band message had been received.
+/// In experiment X4, JGroups returned after 8 ms, when only the out-of-band message had been
+/// received.
 fn contiguous_ack_of_oob_message_waits_for_earlier_ones() {
     let (received, contiguous) = lost_for_three_seconds(true);
     assert!(received <= ROUND_TRIP && contiguous >= SECOND * 3, "{received:?} {contiguous:?}");
@@ -200,12 +201,12 @@ fn unicast(to: &str, level: SyncLevel, timeout: Option<Duration>) -> Outgoing {
 }
 
 /// Returns the stacks with UNICAST3 and UNICAST4.
-fn both() -> [StackPlan; 2] {
+fn unicast_stacks() -> [StackPlan; 2] {
     [StackPlan::udp(), StackPlan::udp_new()]
 }
 
 fn a_unicast_waits_for_its_receiver() {
-    for plan in both() {
+    for plan in unicast_stacks() {
         let mut c = group_of(3, 48, plan);
         busy(&mut c, "B", true);
         let received = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, None));
@@ -221,7 +222,7 @@ fn a_unicast_waits_for_its_receiver() {
 }
 
 fn a_unicast_whose_receiver_dies_ends_with_left() {
-    for plan in both() {
+    for plan in unicast_stacks() {
         let mut c = group_of(3, 49, plan);
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, None));
         c.power_off("B");
@@ -231,10 +232,10 @@ fn a_unicast_whose_receiver_dies_ends_with_left() {
     }
 }
 
-/// X2: with UNICAST3 in the stack and all traffic dropped, JGroups' `send` returned normally after
-/// 0 ms.
+/// Experiment X2: with UNICAST3 in the stack and all traffic dropped, JGroups' `send` returned
+/// normally after 0 ms.
 fn lost_sync_unicast_times_out() {
-    for plan in both() {
+    for plan in unicast_stacks() {
         let mut c = group_of(2, 50, plan);
         c.partition(&[&["A"], &["B"]]);
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, Some(SECOND * 5)));

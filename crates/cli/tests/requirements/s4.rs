@@ -19,7 +19,7 @@ crate::tests![
     on_receive_does_not_wait_for_a_gap => "S4-4";
     messages_in_a_batch_are_acknowledged_individually => "S4-5";
     delivered_means_consumed_not_queued => "S4-5";
-    a_callback_that_failed_is_reported_as_such => "S4-5";
+    failed_callback_is_reported_to_the_sender => "S4-5";
     a_wait_without_timeout_outlasts_an_hour => "S4-9";
 ];
 
@@ -66,8 +66,8 @@ fn a_wait_ends_when_the_last_missing_member_leaves() {
 }
 
 /// S4-2: sends three messages and then a synchronous one. The check uses the history at the end of
-/// the wait, so later deliveries and consumption do not count. In X4, JGroups returned immediately
-/// with only the last, out-of-band message delivered.
+/// the wait, so later deliveries and consumption do not count. In experiment X4, JGroups returned
+/// immediately with only the last, out-of-band message delivered.
 fn sync_send_covers_all_earlier_messages() {
     for seed in 0..crate::amount(50, 1_000, "seeds") {
         let mut c = group(4, seed);
@@ -91,7 +91,7 @@ fn sync_send_covers_all_earlier_messages() {
             let receivers: &[&str] = if unicast.is_some() { &["C"] } else { &["B", "C", "D"] };
             for member in receivers {
                 let at = match level {
-                    SyncLevel::OnDeliver => taken_at(&c, member, m),
+                    SyncLevel::OnDeliver => consumed_at(&c, member, m),
                     _ => delivered_at(&c, member, m),
                 };
                 assert!(at.is_some_and(|at| at < end), "seed {seed}: {member} lacks {m:?}");
@@ -153,9 +153,9 @@ fn messages_in_a_batch_are_acknowledged_individually() {
     let took = complete(&mut c, m, SECOND);
     assert!(took <= MS * 10 + ROUND_TRIP, "{took:?}");
     let end = ended(&c, m).expect("the wait has ended").0;
-    assert!(taken_at(&c, "B", m).is_some_and(|at| at < end));
+    assert!(consumed_at(&c, "B", m).is_some_and(|at| at < end));
     c.run_for(SECOND * 3);
-    assert!(taken_at(&c, "B", rest[0]).is_some_and(|at| at > end));
+    assert!(consumed_at(&c, "B", rest[0]).is_some_and(|at| at > end));
 }
 
 fn delivered_means_consumed_not_queued() {
@@ -170,7 +170,7 @@ fn delivered_means_consumed_not_queued() {
 }
 
 /// JGroups acknowledges a message normally even if its callback threw an exception.
-fn a_callback_that_failed_is_reported_as_such() {
+fn failed_callback_is_reported_to_the_sender() {
     let mut c = group(3, 11);
     c.failing("C", true);
     for level in [SyncLevel::OnDeliver, SyncLevel::OnContiguous] {
@@ -195,7 +195,8 @@ fn a_callback_that_failed_is_reported_as_such() {
     }
 }
 
-/// X1: without a timeout and with all traffic dropped, JGroups returned normally after 1.85 s.
+/// Experiment X1: without a timeout and with all traffic dropped, JGroups returned normally after
+/// 1.85 s.
 fn a_wait_without_timeout_outlasts_an_hour() {
     let mut c = group_of(2, 10, without_failure_detection());
     c.freeze("B");

@@ -4,15 +4,15 @@ use rgroups_sim::script;
 use std::path::PathBuf;
 
 crate::tests![
-    the_tail_of_a_dead_sender => "S0-21";
+    last_multicasts_of_a_crashed_sender_are_repaired => "S0-21";
 ];
 
-fn the_tail_of_a_dead_sender() {
-    holds("s0_21_the_tail_of_a_dead_sender");
+fn last_multicasts_of_a_crashed_sender_are_repaired() {
+    assert_scenario_passes("s0_21_last_messages_of_a_crashed_sender");
 }
 
 /// Runs the named scenario and asserts that it passes.
-fn holds(name: &str) {
+fn assert_scenario_passes(name: &str) {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../sim/tests/scenarios");
     let ran =
         script::run_file(&folder.join(format!("{name}.txt")), false).expect("a readable scenario");

@@ -11,7 +11,7 @@ use rgroups_sim::{Cluster, Outgoing, Settings};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-/// Upper bound of a round trip on a quiet simulated network, including both turns.
+/// Upper bound of a round trip on a quiet simulated network, including processing at both ends.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(2);
 
 /// Returns the name of member `i`: A to Z, then M26 and so on.
@@ -82,8 +82,8 @@ pub(crate) fn outcome(c: &Cluster, m: MessageId) -> Option<&SyncOutcome> {
 
 /// Runs until the send of `m` completes, and returns its duration.
 pub(crate) fn wait(c: &mut Cluster, m: MessageId, limit: Duration) -> Duration {
-    let sent =
-        moment(c, |w| matches!(w, EventKind::Sent(id) if *id == m)).expect("the message was sent");
+    let sent = first_event_time(c, |w| matches!(w, EventKind::Sent(id) if *id == m))
+        .expect("the message was sent");
     assert!(c.run_until(limit, |c| ended(c, m).is_some()), "the wait has not ended");
     ended(c, m).expect("the wait has ended").1.since(sent)
 }
@@ -97,7 +97,10 @@ pub(crate) fn complete(c: &mut Cluster, m: MessageId, limit: Duration) -> Durati
 }
 
 /// Returns the time of the first event that matches the predicate.
-pub(crate) fn moment(c: &Cluster, predicate: impl Fn(&EventKind) -> bool) -> Option<Time> {
+pub(crate) fn first_event_time(
+    c: &Cluster,
+    predicate: impl Fn(&EventKind) -> bool,
+) -> Option<Time> {
     c.history().facts.iter().find(|f| predicate(&f.event)).map(|f| f.at)
 }
 
@@ -111,7 +114,7 @@ pub(crate) fn delivered_at(c: &Cluster, member: &str, m: MessageId) -> Option<us
 }
 
 /// Returns the history index at which the application of `member` consumed `m`.
-pub(crate) fn taken_at(c: &Cluster, member: &str, m: MessageId) -> Option<usize> {
+pub(crate) fn consumed_at(c: &Cluster, member: &str, m: MessageId) -> Option<usize> {
     let incarnation = c.incarnation(member)?;
     let taken = |w: &EventKind| matches!(w, EventKind::Taken(id) if *id == m);
     c.history().facts.iter().position(|f| f.incarnation == Some(incarnation) && taken(&f.event))

@@ -58,13 +58,13 @@ impl LinkConfig {
     pub const SMALL: usize = 2048;
     /// The limit, in bytes, on frames that are retained in case the peer rejects the connection,
     /// and on frames that wait for a connection.
-    pub(super) const KEPT: usize = 4 << 20;
+    pub(super) const MAX_KEPT_BYTES: usize = 4 << 20;
     /// The time for which an outgoing connection is young, so that the peer may still reject it.
-    pub(super) const YOUNG: Duration = Duration::from_secs(2);
+    pub(super) const REJECTION_WINDOW: Duration = Duration::from_secs(2);
     /// The time for which a rival is watched before it replaces the outgoing connection.
-    pub(super) const RIVALRY: Duration = Duration::from_millis(500);
+    pub(super) const RIVAL_WATCH_TIME: Duration = Duration::from_millis(500);
     /// The time to wait for the peer's connection after it has rejected the outgoing one.
-    pub(super) const EXPECTING: Duration = Duration::from_millis(250);
+    pub(super) const PEER_CONNECT_WAIT: Duration = Duration::from_millis(250);
     /// The backoff after the first failed attempt. Each further failure doubles it.
     pub(super) const FIRST_BACKOFF: Duration = Duration::from_millis(100);
     /// The maximum backoff.
@@ -187,7 +187,7 @@ impl Link {
     /// Returns whether the send queue can take a frame of `len` bytes.
     fn has_capacity(&self, len: usize, config: &LinkConfig) -> bool {
         let limit = match self.phase {
-            Phase::Connecting => LinkConfig::KEPT.min(config.max_send_queue),
+            Phase::Connecting => LinkConfig::MAX_KEPT_BYTES.min(config.max_send_queue),
             Phase::Young | Phase::Established => config.max_send_queue,
         };
         let limit = if len <= LinkConfig::SMALL { 2 * limit } else { limit };
@@ -195,7 +195,7 @@ impl Link {
     }
 }
 
-/// Frames that may have to be retransmitted, up to [`LinkConfig::KEPT`] bytes. The reliable
+/// Frames that may have to be retransmitted, up to [`LinkConfig::MAX_KEPT_BYTES`] bytes. The reliable
 /// protocols recover any frames beyond that.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
@@ -206,7 +206,7 @@ pub(super) struct Kept {
 impl Kept {
     /// Adds a frame. Returns `false` if it does not fit.
     pub(super) fn push(&mut self, frame: Bytes) -> bool {
-        let fits = self.bytes + frame.len() <= LinkConfig::KEPT;
+        let fits = self.bytes + frame.len() <= LinkConfig::MAX_KEPT_BYTES;
         if fits {
             self.bytes += frame.len();
             self.frames.push_back(frame);

@@ -230,7 +230,7 @@ impl Links {
         }
         link.phase = Phase::Young;
         let rejected = if reads_loser { None } else { rival.take() };
-        self.arm(conn, now + LinkConfig::YOUNG);
+        self.arm(conn, now + LinkConfig::REJECTION_WINDOW);
         if let Some(rival) = rejected {
             // Both connections are new, so the rule for simultaneous connections applies. A rival
             // exists only if that rule favours the outgoing connection.
@@ -416,7 +416,7 @@ impl Links {
         };
         let older = rival.replace(new);
         self.conns.insert(conn, peer);
-        self.arm(conn, now + LinkConfig::RIVALRY);
+        self.arm(conn, now + LinkConfig::RIVAL_WATCH_TIME);
         if let Some(older) = older {
             self.forget(older.conn);
             out.close_gracefully(older.conn);
@@ -475,7 +475,7 @@ impl Links {
             let kept = core::mem::take(&mut link.kept);
             entry.state = State::Expecting { rejected_conn: conn, kept };
             self.conns.insert(conn, peer);
-            self.arm(conn, now + LinkConfig::EXPECTING);
+            self.arm(conn, now + LinkConfig::PEER_CONNECT_WAIT);
             return;
         }
         if link.phase == Phase::Established || why == Down::Graceful {
@@ -549,7 +549,7 @@ impl Links {
             .iter()
             .filter(|(a, p)| {
                 let old = match &p.state {
-                    State::Linked { link, .. } => link.since + LinkConfig::YOUNG <= now,
+                    State::Linked { link, .. } => link.since + LinkConfig::REJECTION_WINDOW <= now,
                     State::Expecting { .. } => false,
                     State::Backoff { .. } => true,
                 };
@@ -573,7 +573,7 @@ impl Links {
                     // Do not wait for a stuck peer to drain its queue. Wait for a pending connect
                     // only at shutdown, when it carries this member's final messages.
                     let abandon_connect = link.phase == Phase::Connecting && !self.closed;
-                    if link.in_flight > LinkConfig::KEPT || abandon_connect {
+                    if link.in_flight > LinkConfig::MAX_KEPT_BYTES || abandon_connect {
                         out.abort(link.conn);
                     } else {
                         out.close_gracefully(link.conn);

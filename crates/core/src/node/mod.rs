@@ -57,7 +57,7 @@ pub struct NodeEnv {
 #[derive(Debug)]
 pub struct Node {
     stack: Stack,
-    edge: Edge,
+    edge: TransportIo,
     streams: Vec<Streams>,
     out: Out,
     finished: bool,
@@ -65,7 +65,7 @@ pub struct Node {
 
 /// The transport-specific part of the edge.
 #[derive(Debug)]
-enum Edge {
+enum TransportIo {
     Datagrams(Datagrams),
     Mesh(Mesh),
 }
@@ -85,11 +85,13 @@ impl Node {
     ) -> Node {
         let own = env.bound.transport;
         let edge = match kind {
-            TransportKind::Udp => Edge::Datagrams(Datagrams::new(own, MAX_DATAGRAM, config.wire)),
-            TransportKind::InProcess => {
-                Edge::Datagrams(Datagrams::new(own, usize::MAX, config.wire))
+            TransportKind::Udp => {
+                TransportIo::Datagrams(Datagrams::new(own, MAX_DATAGRAM, config.wire))
             }
-            TransportKind::Tcp => Edge::Mesh(Mesh::new(own, config)),
+            TransportKind::InProcess => {
+                TransportIo::Datagrams(Datagrams::new(own, usize::MAX, config.wire))
+            }
+            TransportKind::Tcp => TransportIo::Mesh(Mesh::new(own, config)),
         };
         let listeners = env.bound.listeners.iter().enumerate();
         let streams = listeners.map(|(i, (id, at))| Streams::new(*id, i, *at, config)).collect();
@@ -128,7 +130,8 @@ impl Node {
         let Node { stack, edge, streams, out, finished } = self;
         let (conn, port) = match &ev {
             RawEvent::Datagram { .. } => {
-                if let (Edge::Datagrams(edge), RawEvent::Datagram { from, bytes }) = (edge, ev)
+                if let (TransportIo::Datagrams(edge), RawEvent::Datagram { from, bytes }) =
+                    (edge, ev)
                     && let (false, Some(ev)) = (*finished, edge.receive(from, bytes))
                 {
                     stack.receive(now, ev);
@@ -153,10 +156,10 @@ impl Node {
             | RawEvent::Closed { conn, .. } => (*conn, None),
         };
         match edge {
-            Edge::Mesh(mesh) if port == Some(Port::Transport) || mesh.links.knows(conn) => {
+            TransportIo::Mesh(mesh) if port == Some(Port::Transport) || mesh.links.knows(conn) => {
                 return mesh.receive(now, ev, out, &mut |ev| stack.receive(now, ev));
             }
-            Edge::Mesh(_) | Edge::Datagrams(_) => {}
+            TransportIo::Mesh(_) | TransportIo::Datagrams(_) => {}
         }
         let owns = |s: &&mut Streams| port == Some(Port::Layer(s.owner)) || s.links.knows(conn);
         match streams.iter_mut().find(owns) {
@@ -177,7 +180,7 @@ impl Node {
     /// defers the timers of failure detection and of connections.
     pub fn advance(&mut self, now: Time, input_left: bool) {
         if !input_left {
-            if let Edge::Mesh(mesh) = &mut self.edge {
+            if let TransportIo::Mesh(mesh) = &mut self.edge {
                 mesh.advance(now, &mut self.out, &mut |ev| self.stack.receive(now, ev));
             }
             for m in &mut self.streams {
@@ -212,10 +215,14 @@ impl Node {
         let out = &mut self.out;
         match (op, &mut self.edge, &mut self.streams) {
             (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
-            (NetOp::Frame(f), Edge::Datagrams(edge), _) => edge.send(now, Packet::Frame(&f), out),
-            (NetOp::Frame(f), Edge::Mesh(edge), _) => edge.send(now, Packet::Frame(&f), out),
-            (NetOp::Run(r), Edge::Datagrams(edge), _) => edge.send(now, Packet::Run(&r), out),
-            (NetOp::Run(r), Edge::Mesh(edge), _) => edge.send(now, Packet::Run(&r), out),
+            (NetOp::Frame(f), TransportIo::Datagrams(edge), _) => {
+                edge.send(now, Packet::Frame(&f), out)
+            }
+            (NetOp::Frame(f), TransportIo::Mesh(edge), _) => edge.send(now, Packet::Frame(&f), out),
+            (NetOp::Run(r), TransportIo::Datagrams(edge), _) => {
+                edge.send(now, Packet::Run(&r), out)
+            }
+            (NetOp::Run(r), TransportIo::Mesh(edge), _) => edge.send(now, Packet::Run(&r), out),
             (NetOp::Stream(owner, op), _, streams) => {
                 match (streams.iter_mut().find(|s| s.owner == owner), op) {
                     (Some(streams), op) => streams.perform(now, op, out),
@@ -234,10 +241,12 @@ impl Node {
                 let bytes = datagrams::encode_discovery(&request);
                 out.raw.push_back(RawOp::datagram(Cast::Discovery, bytes));
             }
-            (NetOp::RetainPeers(keep), Edge::Mesh(mesh), _) => mesh.links.retain(now, &keep, out),
-            (NetOp::RetainPeers(_), Edge::Datagrams(_), _) => {}
+            (NetOp::RetainPeers(keep), TransportIo::Mesh(mesh), _) => {
+                mesh.links.retain(now, &keep, out)
+            }
+            (NetOp::RetainPeers(_), TransportIo::Datagrams(_), _) => {}
             (NetOp::Shutdown, edge, streams) => {
-                if let Edge::Mesh(mesh) = edge {
+                if let TransportIo::Mesh(mesh) = edge {
                     mesh.links.shutdown(now, out);
                 }
                 for m in streams {
@@ -271,8 +280,8 @@ impl Node {
     #[must_use]
     pub fn poll_deadline(&self) -> Option<Time> {
         let mesh = match &self.edge {
-            Edge::Mesh(mesh) => mesh.links.deadline(),
-            Edge::Datagrams(_) => None,
+            TransportIo::Mesh(mesh) => mesh.links.deadline(),
+            TransportIo::Datagrams(_) => None,
         };
         let streams = self.streams.iter().filter_map(|s| s.links.deadline());
         self.stack.poll_deadline().into_iter().chain(mesh).chain(streams).min()
@@ -304,7 +313,7 @@ impl Node {
     /// Returns any error of `out`.
     pub fn write_state(&self, out: &mut dyn core::fmt::Write) -> core::fmt::Result {
         self.stack.write_state(out)?;
-        if let Edge::Mesh(mesh) = &self.edge {
+        if let TransportIo::Mesh(mesh) = &self.edge {
             writeln!(out, "{mesh:?}")?;
         }
         writeln!(out, "{:?} {:?} {}", self.streams, self.out.raw, self.finished)
@@ -316,8 +325,8 @@ impl Node {
         self.stack.inspect(out);
         self.out.inspect(out);
         let mesh = match &self.edge {
-            Edge::Mesh(mesh) => mesh.links.linked().count(),
-            Edge::Datagrams(_) => 0,
+            TransportIo::Mesh(mesh) => mesh.links.linked().count(),
+            TransportIo::Datagrams(_) => 0,
         };
         let streams: usize = self.streams.iter().map(|s| s.links.linked().count()).sum();
         out("EDGE", "connections_open", (mesh + streams) as u64);

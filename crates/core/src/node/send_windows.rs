@@ -1,11 +1,12 @@
 //! Admits messages before the stack has seen them.
 //!
-//! After each turn a driver publishes, per queue, how many bytes flow control would pass at once. A
-//! message that fits is admitted on the sender's thread, and its send completes immediately. The
-//! stack cannot report a later refusal of such a message, so the windows leave no reason for one.
+//! After each turn (one event-loop iteration) a driver publishes, per queue, how many bytes flow
+//! control would pass at once. A message that fits is admitted on the sender's thread, and its send
+//! completes immediately. The stack cannot report a later refusal of such a message, so the windows
+//! leave no reason for one.
 //!
-//! A message that does not fit is submitted as an operation and waits for its result. Later messages
-//! of its queue wait behind it, which preserves the order of submission.
+//! A message that does not fit is submitted as an operation and waits for its result. Later
+//! messages of its queue wait behind it, which preserves the order of submission.
 
 use super::Node;
 use crate::protocols::reliable::LEAST_COST;

@@ -359,8 +359,8 @@ fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 }
 
 fn check_times(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    // With a zero interval, every turn would send a heartbeat and every heartbeat would cause a
-    // turn.
+    // With a zero interval, every turn (one event-loop iteration) would send a heartbeat and every
+    // heartbeat would cause a turn.
     if value::<Duration>(plan, "FD_ALL3", "interval") == Some(Duration::ZERO) {
         let what = "FD_ALL3.interval=0: heartbeats would be sent continuously".into();
         problems.push(PlanProblem::BadSetting { what });

@@ -106,12 +106,12 @@ built_in! {
     FdAll3Config => FdAll3,
     VerifySuspect2Config => VerifySuspect2 {
         fn capabilities(&self) -> u32 {
-            capabilities::VERIFIES
+            capabilities::INDIRECT_PROBES
         }
     },
     VerifySuspectConfig => VerifySuspect2 {
         fn capabilities(&self) -> u32 {
-            capabilities::VERIFIES
+            capabilities::INDIRECT_PROBES
         }
     },
     BarrierConfig => Barrier,
@@ -164,7 +164,7 @@ built_in! {
     StateSockConfig => StateTransfer,
     CounterConfig => Counter {
         fn capabilities(&self) -> u32 {
-            capabilities::COUNTS
+            capabilities::COUNTER_REPLICATION
         }
     },
     LockConfig => Lock {

@@ -46,7 +46,7 @@ pub enum Command {
     Overrun(u64),
     /// Reports how far the driver is behind the application, so that a flush can cover messages
     /// that were accepted but not yet submitted. A driver that submits every accepted message
-    /// within one turn need not send it.
+    /// within one turn (one event-loop iteration) need not send it.
     Backlog(Backlog),
     /// Fetches the state of another member. Completes with [`AppEvent::StateFetched`].
     FetchState(FetchState),

@@ -97,8 +97,9 @@ impl Cx<'_> {
 
     /// Loops a message of this member back, starting at the layer above this one.
     ///
-    /// The message is queued as a new input of this turn, like one from the network, so that it
-    /// cannot overtake other work. Consecutive regular multicasts are combined into one batch.
+    /// The message is queued as a new input of this turn (one event-loop iteration), like one from
+    /// the network, so that it cannot overtake other work. Consecutive regular multicasts are
+    /// combined into one batch.
     pub fn loopback(&mut self, m: impl Into<Message>) {
         let (layer, m) = (self.me + 1, m.into());
         match self.inner.loopback.back_mut() {
@@ -112,7 +113,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Like [`Cx::loopback`], for a message run.
+    /// Like [`Cx::loopback`], for a message run (consecutive multicasts processed as a unit).
     pub(crate) fn loopback_run(&mut self, run: MessageRun) {
         self.inner.loopback.push_back((self.me + 1, Loopback::Run(run)));
     }

@@ -172,7 +172,7 @@ pub enum StabilityEvent {
 #[derive(Clone, Debug)]
 pub enum FlushEvent {
     /// Down, from GMS: this view is accepted, and waits until the surviving members agree on the
-    /// tails of the departed ones. Completes with `Repaired`.
+    /// last multicasts of the departed ones. Completes with `Repaired`.
     Freeze {
         /// The view.
         view: Arc<View>,

@@ -223,7 +223,7 @@ impl Stack {
                 None => {
                     self.send_run(now, core::mem::take(&mut payloads));
                     self.enter_command(now, Command::Send(send));
-                    self.work_off(now, &mut 0);
+                    self.drain_work(now, &mut 0);
                 }
             }
         }
@@ -252,7 +252,7 @@ impl Stack {
             1 => self.send_individually(run),
             _ => self.work.push(Work::Sends(run)),
         }
-        self.work_off(now, &mut 0);
+        self.drain_work(now, &mut 0);
     }
 
     fn push_event(&mut self, dir: Dir, ev: Event) {

@@ -18,9 +18,11 @@ pub enum Mutant {
     ViewSkipped,
     /// GMS applies a delta view to its current view, even if that is not the delta's base.
     DeltaOnWrongBase,
-    /// GMS installs views immediately, without tail repair.
+    /// GMS installs views immediately, without tail repair (agreement on the last multicasts of
+    /// departed members).
     TailsNotRepaired,
-    /// The decider of a tail repair decides immediately, without the other members' reports.
+    /// The member that decides the outcome of a tail repair does so immediately, without the other
+    /// members' reports.
     ReportsNotAwaited,
     /// GMS installs a view that is waiting for tail repair when another view replaces it.
     ReplacedViewInstalled,
@@ -35,7 +37,8 @@ pub enum Mutant {
     MergeDigestTooHigh,
     /// Members contribute a merge digest that does not cover the messages they sent before it.
     MergeDigestTooLow,
-    /// A state provider sends its current digest with the state, instead of the digest at the cut.
+    /// A state provider sends its current digest with the state, instead of the digest taken when
+    /// the state was requested from the application.
     StateCutTooLate,
     /// VERIFY_SUSPECT2 does not withdraw the suspicion of a member that responds.
     SuspicionKept,

@@ -64,7 +64,8 @@ pub struct Interests {
     pub events: bool,
     /// Consumption by the application or by layers above.
     pub consumed: bool,
-    /// A call at the end of every turn, before the transport closes its frames.
+    /// A call at the end of every turn (one event-loop iteration), before the transport closes its
+    /// frames.
     pub end_turn: bool,
     /// Whether the layer's timers are deferred in a turn that leaves received input unprocessed.
     /// Set it if the timers detect failures of peers, because that input may show that a peer is
@@ -147,8 +148,8 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
     /// stops here.
     fn up(&mut self, _batch: &mut Batch, _cx: &mut Cx<'_>) {}
 
-    /// Handles a run of multicasts going down. Implement it to avoid splitting the run. The effect
-    /// must equal that of [`Protocol::down`] on each message.
+    /// Handles a run (consecutive multicasts processed as a unit) going down. Implement it to avoid
+    /// splitting the run. The effect must equal that of [`Protocol::down`] on each message.
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         RunFlow::Split
     }

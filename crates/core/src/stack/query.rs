@@ -185,7 +185,7 @@ pub enum Query<'a> {
     /// The members for which the agreement on the primary view waits (PRIMARY).
     PrimaryAwaits(&'a Reply<Vec<Uuid>>),
     /// Members that have left but still count in a view that this member must succeed (PRIMARY).
-    Resigned(&'a Reply<Vec<Uuid>>),
+    DepartedVoters(&'a Reply<Vec<Uuid>>),
 }
 
 /// The position of a received message in the reliable stream that carried it.

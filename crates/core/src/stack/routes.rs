@@ -21,12 +21,13 @@ pub(super) struct Route {
 impl Route {
     fn new(
         layers: &[Interests],
-        whole: impl Fn(&Interests) -> bool,
+        wants_message: impl Fn(&Interests) -> bool,
         payload: impl Fn(&Interests) -> bool,
     ) -> Route {
-        let interested = layers.iter().enumerate().rev().filter(|(_, i)| whole(i) || payload(i));
+        let interested =
+            layers.iter().enumerate().rev().filter(|(_, i)| wants_message(i) || payload(i));
         let hops: Box<[Hop]> =
-            interested.map(|(layer, i)| Hop { layer, payload_only: !whole(i) }).collect();
+            interested.map(|(layer, i)| Hop { layer, payload_only: !wants_message(i) }).collect();
         let starts = (0..=layers.len()).map(|from| hops.partition_point(|h| h.layer >= from));
         Route { starts: starts.collect(), hops }
     }

@@ -76,7 +76,7 @@ impl Stack {
     pub(super) fn run(&mut self, now: Time) {
         let mut steps = 0;
         loop {
-            self.work_off(now, &mut steps);
+            self.drain_work(now, &mut steps);
             match self.inner.loopback.pop_front() {
                 Some((layer, Loopback::Batch(batch))) => self.work.push(Work::Up(layer, batch)),
                 Some((layer, Loopback::Run(run))) => self.work.push(Work::RunUp(layer, run)),
@@ -86,7 +86,7 @@ impl Stack {
     }
 
     /// Processes work until none is left. `steps` counts the steps taken for the current input.
-    pub(super) fn work_off(&mut self, now: Time, steps: &mut u32) {
+    pub(super) fn drain_work(&mut self, now: Time, steps: &mut u32) {
         while let Some(work) = self.work.pop() {
             *steps += 1;
             assert!(*steps < STEP_BUDGET, "step budget exceeded: loop between layers");

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn stalled_time_is_excluded() {
+    fn stall_clock_does_not_count_stalled_time() {
         let mut a = StallClock::default();
         a.wake(at(1_000), None);
         a.wake(at(2_000), Some(at(2_000)));

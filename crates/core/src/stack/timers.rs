@@ -18,7 +18,7 @@ pub struct Timers {
 
 impl Timers {
     /// Arms `(layer, key)` for `at`, replacing any other deadline. An unchanged deadline keeps its
-    /// position, so that a timer that is due still fires in this turn.
+    /// position, so that a timer that is due still fires in this turn (one event-loop iteration).
     pub fn arm(&mut self, layer: usize, key: TimerKey, at: Time) {
         if self.armed(layer, key) == Some(at) {
             return;

@@ -187,7 +187,8 @@ pub enum Trace {
         /// "started", "installed", "cancelled" …
         step: &'static str,
     },
-    /// A step of tail repair: "frozen", "repaired".
+    /// A step of tail repair (agreement on the last multicasts of departed members): "frozen",
+    /// "repaired".
     TailRepair {
         /// The pending view.
         view: ViewId,

@@ -9,7 +9,7 @@ use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::services::rpc::Requested;
 use crate::stack::app::SyncOutcome;
 use crate::stack::query::CreditAccount;
-use crate::testing::solo::{Solo, exchange};
+use crate::testing::test_stack::{TestStack, exchange};
 use crate::types::capabilities;
 use crate::types::send::SendRequest;
 use crate::wire::{Body, Message};
@@ -31,7 +31,7 @@ pub(crate) fn tagged(n: u64) -> Uuid {
 type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
 pub(crate) struct Cluster {
-    pub(crate) members: Vec<Solo>,
+    pub(crate) members: Vec<TestStack>,
     /// Whether each member's application consumes its deliveries.
     pub(crate) consuming: Vec<bool>,
     /// The deliveries that each member has not consumed yet.
@@ -103,8 +103,9 @@ impl Cluster {
             ]);
             layers
         };
-        let solo = |(i, m): (usize, &Uuid)| Solo::topped(i as u64 + 1, *m, layers());
-        let members: Vec<Solo> = ids.iter().enumerate().map(solo).collect();
+        let start_member =
+            |(i, m): (usize, &Uuid)| TestStack::without_top_probe(i as u64 + 1, *m, layers());
+        let members: Vec<TestStack> = ids.iter().enumerate().map(start_member).collect();
         let n = members.len();
         let mut c = Self {
             members,

@@ -91,12 +91,12 @@ pub fn votes(m: Uuid) -> bool {
 }
 
 /// The member probes suspects on behalf of other members.
-pub const VERIFIES: u32 = 16;
+pub const INDIRECT_PROBES: u32 = 16;
 
 /// Returns whether `m` probes suspects on behalf of other members.
 #[must_use]
-pub fn verifies(m: Uuid) -> bool {
-    capabilities(m) & VERIFIES != 0
+pub fn probes_indirectly(m: Uuid) -> bool {
+    capabilities(m) & INDIRECT_PROBES != 0
 }
 
 /// The member installs a view only after all members that enter it from the same view have
@@ -110,12 +110,12 @@ pub fn synchronizes(m: Uuid) -> bool {
 }
 
 /// The member runs COUNTER: it acknowledges updates as a backup, and remembers requests.
-pub const COUNTS: u32 = 64;
+pub const COUNTER_REPLICATION: u32 = 64;
 
 /// Returns whether `m` acknowledges counter updates and remembers requests.
 #[must_use]
-pub fn counts(m: Uuid) -> bool {
-    capabilities(m) & COUNTS != 0
+pub fn replicates_counters(m: Uuid) -> bool {
+    capabilities(m) & COUNTER_REPLICATION != 0
 }
 
 /// The member runs LOCK.

@@ -159,7 +159,7 @@ impl FromIterator<(Uuid, SeqnoPair)> for Digest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::test_stack::{id, view};
 
     fn pair(delivered: i64, received: i64) -> SeqnoPair {
         SeqnoPair { delivered, received }

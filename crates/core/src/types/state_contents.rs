@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn excess_gaps_are_joined_and_none_is_forgotten() {
+    fn gaps_beyond_the_limit_are_coalesced() {
         let mut contents = Contents::up_to([(A, 1000)]);
         (0..100).for_each(|i| contents.skip(A, 2 * i, 2 * i + 1));
         assert_eq!(contents.streams[&A].gaps.len(), MAX_EXTRA_GAPS + 1);

@@ -171,10 +171,10 @@ impl fmt::Display for View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::test_stack::{id, view};
 
     #[test]
-    fn subgroups_with_one_view_id_were_together() {
+    fn subgroups_with_same_view_id_count_as_one_partition() {
         let subgroup = |n, members: &[u64]| View::clone(&view(n, members));
         let merged = |subgroup_list: &[View]| View {
             subgroups: subgroup_list.into(),

@@ -174,7 +174,7 @@ impl ChannelBuilder {
         timeout: Duration,
     ) -> Result<(Channel, Events, Option<State>), ConnectError> {
         let (channel, events, reader) = self.connect_with_state_stream(cluster, timeout).await?;
-        let state = reader.whole().await?;
+        let state = reader.read_to_end().await?;
         Ok((channel, events, state))
     }
 
@@ -267,7 +267,7 @@ impl ChannelBuilder {
         let net = Net::bind(&self.config.net_plan(CONNECT_TIMEOUT)?)
             .map_err(|f| ConnectError::Bind { what: f.socket, source: f.source })?;
         let physical = net.bound().transport;
-        let form = TransferMode::of(&self.config, physical.ip())?;
+        let transfer_mode = TransferMode::of(&self.config, physical.ip())?;
         let env =
             NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
         let node = Node::new(self.config.plan(), env)
@@ -281,10 +281,10 @@ impl ChannelBuilder {
             clock: Clock::start(),
             commands: CommandQueue::new(local, waker.clone()),
             events: EventQueue::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
-            largest: SizeLimits::new(node.stack(), self.config.plan(), cluster),
-            report_consumed: report_consumed(self.config.plan()),
+            size_limits: SizeLimits::new(node.stack(), self.config.plan(), cluster),
+            consumed_report_threshold: consumed_report_threshold(self.config.plan()),
             view: watch::Sender::default(),
-            leading: watch::Sender::default(),
+            leader_state: watch::Sender::default(),
             ended: watch::Sender::new(Ended::Running),
             undelivered: std::sync::OnceLock::new(),
             names: watch::Sender::default(),
@@ -293,7 +293,7 @@ impl ChannelBuilder {
             cuts: Cuts::default(),
             claim: Mutex::default(),
             sends_until: AtomicU64::new(u64::MAX),
-            form,
+            transfer_mode,
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),
         });
@@ -317,7 +317,7 @@ impl ChannelBuilder {
 
 /// Returns how many consumed bytes a reader may accumulate before reporting them. The amount is a
 /// small fraction of the credit, so that withholding it does not stall a sender.
-fn report_consumed(plan: &StackPlan) -> u64 {
+fn consumed_report_threshold(plan: &StackPlan) -> u64 {
     const MAX_BYTES: u64 = 64_000;
     const DIVISOR: u64 = 16;
     let multicast = plan.config::<MfcConfig>().map(|c| c.max_credits.0);

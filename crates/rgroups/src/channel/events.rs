@@ -59,12 +59,13 @@ pub struct Events {
     /// Receipts of consumed messages that have not been reported to the driver.
     unreported: Vec<Consumed>,
     unreported_weight: u64,
-    /// The contents of a state that was fetched while earlier messages were still unread.
+    /// The multicasts included in a state that was fetched while earlier messages were still
+    /// unread.
     cut: Option<Arc<Cut>>,
-    cut_number: u64,
+    cut_generation: u64,
 }
 
-/// A message run that is being read.
+/// A message run (consecutive multicasts delivered as a unit) that is being read.
 #[derive(Debug)]
 struct RunReader {
     from: Uuid,
@@ -117,7 +118,7 @@ impl Events {
             unreported: Vec::new(),
             unreported_weight: 0,
             cut: None,
-            cut_number: 0,
+            cut_generation: 0,
         }
     }
 
@@ -173,7 +174,7 @@ impl Events {
 
     /// Returns the next event if one is ready, without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
-        self.settle();
+        self.mark_consumed();
         if let Some(ev) = self.take_ready() {
             return Some(ev);
         }
@@ -204,7 +205,7 @@ impl Events {
     /// [`not_receiving`](crate::SyncOutcome::not_receiving) instead of `acknowledged`. Keep polling
     /// the stream, or senders wait for this member. This cannot be undone.
     pub fn ignore_messages(&mut self) {
-        self.settle();
+        self.mark_consumed();
         self.ignores_messages = true;
     }
 
@@ -235,7 +236,7 @@ impl Events {
     }
 
     fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
-        self.settle();
+        self.mark_consumed();
         loop {
             if let Some(h) = self.take_delivery() {
                 return Poll::Ready(Some(h));
@@ -250,13 +251,13 @@ impl Events {
         }
     }
 
-    /// Picks up the cut of a newly fetched state, so that unread messages that it contains are
-    /// skipped.
+    /// Picks up the cut (the included multicasts) of a newly fetched state, so that those that are
+    /// still unread are skipped.
     fn refresh_cut(&mut self) {
         let cuts = &self.owner.shared.cuts;
-        if cuts.number() != self.cut_number {
+        if cuts.generation() != self.cut_generation {
             self.cut = cuts.last();
-            self.cut_number = self.cut.as_ref().map_or(0, |c| c.number);
+            self.cut_generation = self.cut.as_ref().map_or(0, |c| c.generation);
         }
     }
 
@@ -272,7 +273,7 @@ impl Events {
     }
 
     /// Marks all previously returned messages as consumed.
-    fn settle(&mut self) {
+    fn mark_consumed(&mut self) {
         self.hold_run();
         let mut awaited = false;
         self.has_read |= self.last.take().is_some();
@@ -283,16 +284,16 @@ impl Events {
             }
         }
         self.unreported_weight += std::mem::take(&mut self.held_weight);
-        if awaited || self.unreported_weight >= self.owner.shared.report_consumed {
+        if awaited || self.unreported_weight >= self.owner.shared.consumed_report_threshold {
             self.report();
         }
     }
 
-    /// Like [`Events::settle`], but downgrades any better disposition to `disposition`.
-    fn settle_as(&mut self, disposition: Disposition) {
+    /// Like [`Events::mark_consumed`], but downgrades any better disposition to `disposition`.
+    fn mark_consumed_as(&mut self, disposition: Disposition) {
         self.hold_run();
         self.held.iter_mut().for_each(|c| c.disposition = c.disposition.max(disposition));
-        self.settle();
+        self.mark_consumed();
     }
 
     fn report(&mut self) {
@@ -322,7 +323,7 @@ impl Events {
         loop {
             match self.dequeue()? {
                 Delivery::Event(Event::Message(_)) if self.ignores_messages => {
-                    self.settle_as(Disposition::NotReceiving);
+                    self.mark_consumed_as(Disposition::NotReceiving);
                 }
                 delivery => return Some(delivery),
             }
@@ -350,7 +351,7 @@ impl Events {
                 Item::Event(event) => return Some(Delivery::Event(event)),
                 Item::State { cut, bytes } => {
                     // The stack has already filtered the messages that follow the state.
-                    self.cut = self.cut.take().filter(|c| c.number > cut);
+                    self.cut = self.cut.take().filter(|c| c.generation > cut);
                     if let Some(bytes) = bytes {
                         return Some(Delivery::State(bytes));
                     }
@@ -414,12 +415,12 @@ impl Stream for Events {
 impl Drop for Events {
     fn drop(&mut self) {
         let panicked = std::thread::panicking();
-        self.settle_as(if panicked { Disposition::Failed } else { Disposition::Handled });
+        self.mark_consumed_as(if panicked { Disposition::Failed } else { Disposition::Handled });
         let later = if panicked { Disposition::Failed } else { Disposition::NotReceiving };
         let unread =
             if self.has_read && !self.ignores_messages { Disposition::Failed } else { later };
         while self.take_ready().is_some() {}
-        self.settle_as(unread);
+        self.mark_consumed_as(unread);
         self.report();
         let rest = self.owner.shared.events.abandon(unread, later);
         if !rest.is_empty() {
@@ -440,7 +441,7 @@ mod tests {
     const FROM: Uuid = Uuid::new(1, 1);
 
     /// Creates the `Events` of a channel for which the test acts as the driver.
-    fn events(report_consumed: u64) -> Events {
+    fn events(consumed_report_threshold: u64) -> Events {
         let shared = Shared {
             discovery_targets: String::new(),
             local: Address(FROM),
@@ -449,10 +450,10 @@ mod tests {
             clock: Clock::start(),
             commands: CommandQueue::new(FROM, std::task::Waker::noop().clone()),
             events: EventQueue::new(1000, 16_000_000),
-            largest: crate::driver::size_limits::SizeLimits::default(),
-            report_consumed,
+            size_limits: crate::driver::size_limits::SizeLimits::default(),
+            consumed_report_threshold,
             view: watch::Sender::default(),
-            leading: watch::Sender::default(),
+            leader_state: watch::Sender::default(),
             ended: watch::Sender::new(Ended::Running),
             undelivered: std::sync::OnceLock::new(),
             names: watch::Sender::default(),
@@ -461,7 +462,7 @@ mod tests {
             cuts: crate::driver::shared::Cuts::default(),
             claim: std::sync::Mutex::default(),
             sends_until: std::sync::atomic::AtomicU64::new(u64::MAX),
-            form: crate::driver::state::TransferMode::Whole,
+            transfer_mode: crate::driver::state::TransferMode::Whole,
             acceptor: std::sync::Mutex::default(),
             services: crate::driver::Services::default(),
         };

@@ -29,17 +29,17 @@ impl Pump {
         joined.then(|| Channel::new(Arc::clone(&self.owner)))
     }
 
-    /// Waits up to `timeout` for work, then runs one turn of bounded length. Returns `false` once
-    /// the member has stopped.
+    /// Waits up to `timeout` for work, then runs one bounded iteration of the event loop. Returns
+    /// `false` once the member has stopped.
     ///
     /// Call this frequently, because it also sends the heartbeats.
     pub fn pump(&mut self, timeout: Duration) -> bool {
         self.member.wait_and_turn(Some(timeout))
     }
 
-    /// Runs one turn without blocking, for use in the caller's own event loop. On Unix, wait for
-    /// the pump's [descriptor](std::os::fd::AsRawFd) to become readable, or for the returned
-    /// deadline.
+    /// Runs one iteration of the member's event loop without blocking, for use in the caller's own
+    /// loop. On Unix, wait for the pump's [descriptor](std::os::fd::AsRawFd) to become readable, or
+    /// for the returned deadline.
     pub fn step(&mut self) -> Step {
         self.member.step()
     }

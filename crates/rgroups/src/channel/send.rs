@@ -52,10 +52,10 @@ impl Channel {
     /// just been admitted, sent in full. It is never sent partially or twice.
     pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
         let shared = self.shared();
-        if let Some(payload) = message.bare_mut()
-            && payload.len() <= shared.largest.of(QueueId::Multicast)
-            && !shared.is_outside()
-            && shared.commands.attempt_bare(payload)
+        if let Some(payload) = message.plain_payload_mut()
+            && payload.len() <= shared.size_limits.of(QueueId::Multicast)
+            && !shared.is_refusing_sends()
+            && shared.commands.attempt_plain(payload)
         {
             return Ok(());
         }
@@ -67,14 +67,14 @@ impl Channel {
         let mut message = message.into_sent()?;
         // Skip the fast path if the stack may refuse the message because of its size or the view.
         if !message.has(Flags::RSVP)
-            && bulk(&message) <= self.shared().largest.of(queue)
-            && !self.shared().is_outside()
+            && bulk(&message) <= self.shared().size_limits.of(queue)
+            && !self.shared().is_refusing_sends()
         {
             match commands.attempt((queue, cost), message, false) {
                 Attempt::Admitted => return Ok(()),
                 Attempt::Closed => return Err(SendError::Closed),
                 // The message waits in the queue, so that later sends cannot overtake it.
-                Attempt::Crowded(m) | Attempt::NoCredit(m, _) => message = m,
+                Attempt::Congested(m) | Attempt::NoCredit(m, _) => message = m,
             }
         }
         let op = commands.next_op();
@@ -112,7 +112,7 @@ impl Channel {
         if let Some(non_member) = self.non_member(queue, &message) {
             return Err(SendError::NotMember(non_member).into());
         }
-        if self.shared().is_outside() {
+        if self.shared().is_refusing_sends() {
             return Err(match self.primary_status() {
                 Some(PrimaryStatus::No) => SendError::NotPrimary.into(),
                 Some(PrimaryStatus::Unknown | PrimaryStatus::Yes) | None => {
@@ -122,7 +122,7 @@ impl Channel {
         }
         let original = message.clone();
         let message = message.into_sent()?;
-        let (size, limit) = (bulk(&message) as u64, self.shared().largest.of(queue) as u64);
+        let (size, limit) = (bulk(&message) as u64, self.shared().size_limits.of(queue) as u64);
         if size > limit {
             return Err(SendError::TooLarge { size, limit }.into());
         }
@@ -135,7 +135,7 @@ impl Channel {
                 }
                 Err(TrySendError::NoCredits { blocked_on, message: Box::new(original) })
             }
-            Attempt::Crowded(_) => Err(TrySendError::NoCredits {
+            Attempt::Congested(_) => Err(TrySendError::NoCredits {
                 blocked_on: Some(self.address()),
                 message: Box::new(original),
             }),

@@ -37,7 +37,7 @@ impl Channel {
         from: Option<Address>,
         timeout: Duration,
     ) -> Result<Option<State>, StateError> {
-        StateReader::request(self.shared(), from, timeout)?.whole().await
+        StateReader::request(self.shared(), from, timeout)?.read_to_end().await
     }
 
     /// Like [`Channel::fetch_state`], but returns the state as a stream of chunks.

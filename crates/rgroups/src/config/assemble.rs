@@ -121,7 +121,8 @@ impl<'a> Assembler<'a> {
             }
             Resolution::Unimplemented { instead } => {
                 self.out.incomplete = true;
-                let message = format!("{} is not implemented in rgroups", names::plain(written));
+                let message =
+                    format!("{} is not implemented in rgroups", names::strip_package(written));
                 let finding = self.session.error("RG0105", at, message);
                 if let Some(other) = instead {
                     finding.help.push(format!(
@@ -161,7 +162,7 @@ impl<'a> Assembler<'a> {
 
     /// Overrides one attribute of a protocol that is already in the plan.
     pub(super) fn set(&mut self, protocol: &Text, attribute: &Attribute) {
-        let name = names::plain(&protocol.text);
+        let name = names::strip_package(&protocol.text);
         let index =
             self.out.plan.protocols.iter().position(|p| p.name().eq_ignore_ascii_case(name));
         let Some(i) = index else {

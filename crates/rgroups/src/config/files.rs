@@ -156,7 +156,7 @@ fn override_in(elements: &mut [Element], attribute: &Attribute) {
     let name = &attribute.name.text;
     let has_attribute = |e: &Element| {
         e.attribute(name).is_some() || {
-            let protocol = super::names::plain(&e.name.text);
+            let protocol = super::names::strip_package(&e.name.text);
             let local_name = super::ignored_attributes::renamed(name);
             let read =
                 Registry::default().get(protocol).is_some_and(|c| c.show(local_name).is_some());

@@ -52,7 +52,7 @@ const GMS: &[&str] = &["GMS"];
 const STATES: &[&str] = &["STATE", "STATE_SOCK"];
 
 const ONE_THREAD: &str = "rgroups runs each member on one thread, without thread pools";
-const TURNS: &str = "rgroups bundles messages without a bundler queue or thread";
+const NO_BUNDLER: &str = "rgroups bundles messages without a bundler queue or thread";
 const LOGS: &str = "logging is controlled by RGROUPS_LOG or --log";
 const WINDOWS: &str = "retransmission windows are resized automatically";
 const BATCHES: &str = "a batch holds all messages that were received together";
@@ -82,8 +82,8 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         NotApplicable,
         "the clock is read once per batch of input",
     ),
-    ignored(TP, "bundler_type", NotApplicable, TURNS),
-    ignored(TP, "bundler.*", NotApplicable, TURNS),
+    ignored(TP, "bundler_type", NotApplicable, NO_BUNDLER),
+    ignored(TP, "bundler.*", NotApplicable, NO_BUNDLER),
     ignored(TP, "diag.ttl", NotApplicable, "members only reply; the probe client sets the TTL"),
     ignored(TP, "msg_stats.*", NotApplicable, "statistics are always collected"),
     ignored(TP, "rtt.*", NotApplicable, "the transport does not measure round-trip times"),

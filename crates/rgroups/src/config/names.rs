@@ -123,7 +123,7 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 67] = [
 const PACKAGES: [&str; 6] = ["pbcast.", "relay.", "dns.", "raft.", "azure.", "mongo."];
 
 /// Strips the Java package from a protocol name.
-pub(super) fn plain(name: &str) -> &str {
+pub(super) fn strip_package(name: &str) -> &str {
     let name = name.strip_prefix("org.jgroups.protocols.").unwrap_or(name);
     PACKAGES.iter().find_map(|p| name.strip_prefix(p)).unwrap_or(name)
 }
@@ -141,7 +141,7 @@ pub(super) fn jgroups_name(name: &str) -> String {
 /// Resolves a protocol name. Names are case-sensitive, as in JGroups.
 pub(super) fn resolve(registry: &Registry, name: &str) -> Resolution {
     let lookup = |name| registry.get(name).filter(|c| c.name() == name);
-    let name = plain(name);
+    let name = strip_package(name);
     if let Some(config) = lookup(name) {
         return Resolution::Implemented(config);
     }
@@ -159,10 +159,10 @@ pub(super) fn resolve(registry: &Registry, name: &str) -> Resolution {
     if let Some((_, instead)) = UNIMPLEMENTED.iter().find(|(n, _)| *n == name) {
         return Resolution::Unimplemented { instead: *instead };
     }
-    Resolution::Unknown { nearest: near(registry, name) }
+    Resolution::Unknown { nearest: nearest_known(registry, name) }
 }
 
-fn near(registry: &Registry, name: &str) -> Option<String> {
+fn nearest_known(registry: &Registry, name: &str) -> Option<String> {
     let known = registry.iter().map(ProtocolConfig::name);
     let known = known
         .chain(ALIASES.iter().map(|(n, ..)| *n))
@@ -183,7 +183,7 @@ mod tests {
                 "{name}"
             );
         }
-        assert_eq!(plain("relay.RELAY3"), "RELAY3");
+        assert_eq!(strip_package("relay.RELAY3"), "RELAY3");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::source::{Element, Session};
 
 /// Checks the nested block of a FORK or RELAY element.
 pub(super) fn check(session: &mut Session, e: &Element) {
-    match names::plain(&e.name.text) {
+    match names::strip_package(&e.name.text) {
         "FORK" => e.children.iter().for_each(|c| forks(session, c)),
         "RELAY2" | "RELAY3" => e.children.iter().for_each(|c| {
             sites(session, c);

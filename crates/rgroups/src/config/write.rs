@@ -47,7 +47,7 @@ impl ConfigLoader {
 }
 
 fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: bool) -> Entry {
-    let protocol = names::plain(&e.name.text);
+    let protocol = names::strip_package(&e.name.text);
     let written = |a: &Attribute| {
         let name =
             if is_protocol { ignored_attributes::jgroups_name(&a.name.text) } else { &a.name.text };
@@ -110,7 +110,7 @@ impl StackFile {
     pub fn to_toml(&self) -> String {
         let mut out = String::from("# Protocols are listed from the bottom up.\n");
         for e in &self.protocols {
-            let name = names::plain(&e.name);
+            let name = names::strip_package(&e.name);
             // Writing to a `String` cannot fail.
             let _ = writeln!(out, "\n[[stack]]\nprotocol = {}", quoted(name));
             for a in &e.attributes {

@@ -19,9 +19,10 @@ use std::task::Waker;
 /// regardless of the limit. Such a sender throttles itself earlier, unless its stack has no flow
 /// control at all.
 ///
-/// A sender can queue its allowances, and the quarter of its flow-controlled backlog that refills
-/// them. That backlog is at most twice each credit or window, and unicast credit serves ordered
-/// multicasts too. The multiple of the allowance covers large messages and the sender's own queues.
+/// A sender can queue its allowances ([`NO_FC_ALLOWANCE`], the bytes that it may send without flow
+/// control), and the quarter of its flow-controlled backlog that refills them. That backlog is at
+/// most twice each credit or window, and unicast credit serves ordered multicasts too. The multiple
+/// of the allowance covers large messages and the sender's own queues.
 pub(crate) fn reserved_per_sender(plan: &StackPlan) -> u64 {
     let backlogs = [
         plan.config::<MfcConfig>().map(|c| c.max_credits.0),
@@ -38,8 +39,8 @@ pub(crate) enum Item {
     Messages(MessageBatch),
     /// Any event other than a message.
     Event(Event),
-    /// The position of a fetched state in the event stream, with the number of its cut and, if it
-    /// was requested in one piece, its bytes.
+    /// The position of a fetched state in the event stream, with the generation of its cut (the set
+    /// of multicasts that the state includes) and, if it was requested in one piece, its bytes.
     State {
         cut: u64,
         bytes: Option<Bytes>,
@@ -51,7 +52,7 @@ struct State {
     items: VecDeque<Item>,
     messages: u64,
     bytes: u64,
-    /// Queued bytes without flow control.
+    /// Queued bytes of messages that are exempt from flow control.
     exempt: u64,
     /// The reliable share of `exempt`, by sender.
     exempt_reliable: BTreeMap<Uuid, u64>,
@@ -84,7 +85,7 @@ pub(crate) struct EventQueue {
     reserved: u64,
     /// Bytes delivered but not yet consumed, whether still queued or already taken by the reader.
     unconsumed: AtomicU64,
-    refused: AtomicU64,
+    dropped_over_limit: AtomicU64,
 }
 
 impl EventQueue {
@@ -94,7 +95,7 @@ impl EventQueue {
             exempt_limit,
             reserved,
             unconsumed: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
+            dropped_over_limit: AtomicU64::new(0),
         }
     }
 
@@ -175,7 +176,7 @@ impl EventQueue {
                 // No acknowledgement covers an unreliable message.
                 let disposition = if reliable { Disposition::Failed } else { Disposition::Handled };
                 add(released, Consumed { disposition, ..Consumed::one(from, m.receipt) });
-                if self.refused.fetch_add(1, Ordering::Relaxed) == 0 {
+                if self.dropped_over_limit.fetch_add(1, Ordering::Relaxed) == 0 {
                     log!(warn, _, limit = self.exempt_limit, code = "RG0434";
                         "inbound_limit reached: dropping messages sent without flow control"
                     );
@@ -241,7 +242,7 @@ impl EventQueue {
     pub(crate) fn gauges(&self) -> (u64, u64, u64, u64) {
         let state = self.lock();
         let unconsumed = self.unconsumed.load(Ordering::Relaxed);
-        (state.messages, state.bytes, unconsumed, self.refused.load(Ordering::Relaxed))
+        (state.messages, state.bytes, unconsumed, self.dropped_over_limit.load(Ordering::Relaxed))
     }
 }
 

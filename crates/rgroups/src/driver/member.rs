@@ -1,15 +1,15 @@
-//! The event loop of one member, which moves data between the sockets, the node and the application
-//! in turns.
+//! The event loop of one member, which moves data between the sockets, the node and the
+//! application. One iteration of the loop is called a turn.
 
+use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
 use super::command_queue::Request;
 use super::pending::Pending;
 use super::providers::Providers;
 use super::report;
 use super::shared::LeaderState;
-use super::states::States;
 use super::timer_deferral::TimerDeferral;
-use super::waits::Waits;
+use super::transfers::StateTransfers;
 use super::warnings::Warnings;
 use crate::driver::event_queue::Item;
 use crate::driver::shared::{Blocked, Ended, Shared};
@@ -59,14 +59,14 @@ enum Phase {
     Running,
     /// The stack is leaving the group.
     Leaving {
-        by: Time,
+        deadline: Time,
     },
     /// The stack has left, and the sockets are being flushed.
     Flushing {
-        by: Time,
+        deadline: Time,
         how: Ended,
     },
-    Over,
+    Stopped,
 }
 
 /// A member's node, sockets and driver state.
@@ -89,18 +89,18 @@ pub(crate) struct Member {
     released: Vec<Consumed>,
     /// The send queues whose windows are published after this turn. `max` caches the maximum credit
     /// of each queue.
-    touched: BTreeSet<QueueId>,
+    dirty_queues: BTreeSet<QueueId>,
     max: BTreeMap<QueueId, u64>,
     stats: Stats,
     waiting_since: Option<Time>,
     names_missing: bool,
     timer_deferral: TimerDeferral,
     warnings: Warnings,
-    waits: Waits,
+    blocked_warnings: BlockedWarnings,
     busy: bool,
     backlog: Backlog,
-    states: States,
-    /// The last published primary claim.
+    transfers: StateTransfers,
+    /// The last published primary status of this member's view, with its expiry time.
     claim: Option<PrimaryClaim>,
 }
 
@@ -128,17 +128,17 @@ impl Member {
             sends: Vec::new(),
             items: Vec::new(),
             released: Vec::new(),
-            touched: BTreeSet::new(),
+            dirty_queues: BTreeSet::new(),
             max: BTreeMap::new(),
             stats: Stats::default(),
             waiting_since: None,
             names_missing: false,
             timer_deferral: TimerDeferral::default(),
             warnings: Warnings::default(),
-            waits: Waits::default(),
+            blocked_warnings: BlockedWarnings::default(),
             backlog: Backlog::default(),
             busy: false,
-            states: States::default(),
+            transfers: StateTransfers::default(),
             claim: None,
         }
     }
@@ -154,12 +154,12 @@ impl Member {
         let timeout = deadline.map(|at| at.saturating_duration_since(Instant::now()));
         self.net.wait(timeout.into_iter().chain(at_most).min());
         self.turn();
-        !matches!(self.phase, Phase::Over)
+        !matches!(self.phase, Phase::Stopped)
     }
 
     /// Runs one turn without blocking.
     pub(crate) fn step(&mut self) -> Step {
-        if !matches!(self.phase, Phase::Over) {
+        if !matches!(self.phase, Phase::Stopped) {
             self.net.wait(Some(Duration::ZERO));
             self.turn();
         }
@@ -170,8 +170,8 @@ impl Member {
     fn prepare_to_wait(&self) -> Step {
         let phase_ends = match self.phase {
             Phase::Running => None,
-            Phase::Leaving { by } | Phase::Flushing { by, .. } => Some(by),
-            Phase::Over => return Step::Ended,
+            Phase::Leaving { deadline } | Phase::Flushing { deadline, .. } => Some(deadline),
+            Phase::Stopped => return Step::Ended,
         };
         let clock = &self.shared.clock;
         if self.busy || self.net.has_input() || !self.shared.commands.may_sleep() {
@@ -217,7 +217,7 @@ impl Member {
         while let Some(ev) = self.node.poll_app() {
             self.handle_event(now, ev);
         }
-        self.learn_names();
+        self.publish_names();
         self.publish(now);
         self.complete_join();
         self.log_foreign_traffic(now);
@@ -226,9 +226,9 @@ impl Member {
         if !items.is_empty() {
             self.released.extend(self.shared.events.push(items));
         }
-        // Complete state fetches after queueing the events, so that the caller sees the cut
-        // applied.
-        self.states.reply();
+        // Complete state fetches after queueing the events, so that the caller's event stream
+        // already skips the multicasts that the state includes.
+        self.transfers.reply();
         self.update_stats(now);
         self.busy = taken.left > 0 || !self.released.is_empty();
         self.advance_phase(now);
@@ -272,21 +272,21 @@ impl Member {
             }
             Request::Command(Command::Disconnect) => {
                 let Phase::Running = self.phase else { return };
-                self.phase = Phase::Leaving { by: now + LONGEST_LINGER + LEAVE_TIMEOUT };
+                self.phase = Phase::Leaving { deadline: now + LONGEST_LINGER + LEAVE_TIMEOUT };
                 Command::Disconnect
             }
             Request::Command(command) => command,
-            Request::FetchState { mut call, by, inflow } => {
-                call.timeout = by.since(now);
-                self.states.fetch(call.op, inflow);
+            Request::FetchState { mut call, deadline, chunk_queue } => {
+                call.timeout = deadline.since(now);
+                self.transfers.fetch(call.op, chunk_queue);
                 Command::FetchState(call)
             }
-            Request::TakeState { take, whole } => {
-                self.states.taken(take.op, whole);
+            Request::TakeState { take, assembled } => {
+                self.transfers.store_assembled(take.op, assembled);
                 Command::TakeState(take)
             }
-            Request::ProvideState { answer, outlet } => {
-                self.states.provide(answer.request, &outlet);
+            Request::ProvideState { answer, progress } => {
+                self.transfers.provide(answer.request, &progress);
                 Command::AnswerState(answer)
             }
             Request::Inspect(reply) => {
@@ -307,7 +307,7 @@ impl Member {
 
     fn send(&mut self, send: send::SendRequest) {
         // The multicast window is published in every turn.
-        self.touched
+        self.dirty_queues
             .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast));
         self.stats.payload_sent += send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
         self.sends.push(send);
@@ -350,7 +350,7 @@ impl Member {
             }
             AppEvent::Blocked { by, since, .. } => {
                 let by: Vec<Address> = by.into_iter().map(Address).collect();
-                if let Some(suppressed) = self.waits.note(now, &by) {
+                if let Some(suppressed) = self.blocked_warnings.record(now, &by) {
                     report::blocked(&self.shared, &self.node, &by, now.since(since), suppressed);
                 }
                 let since = Instant::now() - now.since(since);
@@ -410,7 +410,7 @@ impl Member {
             | AppEvent::StateFetched { .. }
             | AppEvent::StateSent { .. }
             | AppEvent::StateAbandoned { .. }) => {
-                let item = self.states.handle_event(&self.shared, ev);
+                let item = self.transfers.handle_event(&self.shared, ev);
                 if let Some(Item::State { bytes: Some(state), .. }) = &item {
                     self.shared
                         .services
@@ -438,14 +438,14 @@ impl Member {
     fn install(&mut self, v: &rgroups_core::View) {
         let view = View::from_core(v);
         self.names_missing = true;
-        self.learn_names();
+        self.publish_names();
         self.stats.views += 1;
         self.stats.merges += u64::from(view.is_merge());
         log!(info, self.shared; "view {}", self.shared.describe(&view));
         self.budget.check(&self.shared, &self.node);
         self.shared.commands.install(v);
         self.max.clear();
-        self.touched.insert(QueueId::Multicast);
+        self.dirty_queues.insert(QueueId::Multicast);
         self.shared.view.send_modify(|w| w.view = Some(view.clone()));
         self.emit(Event::View(view));
     }
@@ -479,7 +479,7 @@ impl Member {
     }
 
     /// Publishes the members' logical names, which may arrive after the view.
-    fn learn_names(&mut self) {
+    fn publish_names(&mut self) {
         if !self.names_missing {
             return;
         }
@@ -508,7 +508,7 @@ impl Member {
 
     fn publish(&mut self, now: Time) {
         let mut completed = self.pending.take_completed();
-        let mut queues = std::mem::take(&mut self.touched);
+        let mut queues = std::mem::take(&mut self.dirty_queues);
         queues.extend(completed.keys());
         // Multicast credit may arrive in any turn.
         queues.insert(QueueId::Multicast);
@@ -526,7 +526,7 @@ impl Member {
             let update = self.node.window_update(dest, max, completed.remove(&queue).unwrap_or(0));
             // A queue that is low on credit is published again in every turn.
             if dest.is_some() && update.capacity.as_ref().is_some_and(|c| c.credit < max / 2) {
-                self.touched.insert(queue);
+                self.dirty_queues.insert(queue);
             }
             published.push(update);
         }
@@ -548,7 +548,7 @@ impl Member {
         let coordinator = self.shared.view.borrow().view.as_ref().map(View::coordinator);
         let Some(coordinator) = coordinator else { return };
         let primary_status = self.node.stack().group().primary.map(|c| c.at(now));
-        self.shared.leading.send_if_modified(|l| l.set(coordinator, primary_status));
+        self.shared.leader_state.send_if_modified(|l| l.set(coordinator, primary_status));
     }
 
     fn update_stats(&mut self, now: Time) {
@@ -576,7 +576,7 @@ impl Member {
     fn flush_and_end(&mut self, now: Time, how: Ended) {
         match self.phase {
             Phase::Running | Phase::Leaving { .. } => {
-                self.phase = Phase::Flushing { by: now + FLUSH_TIMEOUT, how };
+                self.phase = Phase::Flushing { deadline: now + FLUSH_TIMEOUT, how };
                 // Let the protocols close their connections gracefully. To the members that monitor
                 // this one, an abrupt close looks like a crash.
                 self.node.stack_mut().stop(now);
@@ -585,36 +585,38 @@ impl Member {
                 self.net.apply(RawOp::Finished);
                 self.net.flush();
             }
-            Phase::Flushing { .. } | Phase::Over => {}
+            Phase::Flushing { .. } | Phase::Stopped => {}
         }
     }
 
     fn advance_phase(&mut self, now: Time) {
         match self.phase {
-            Phase::Leaving { by } if now >= by => self.flush_and_end(now, Ended::Unconfirmed),
-            Phase::Flushing { by, how }
-                if now >= by || self.net.is_flushed() && self.providers.is_idle() =>
+            Phase::Leaving { deadline } if now >= deadline => {
+                self.flush_and_end(now, Ended::Unconfirmed)
+            }
+            Phase::Flushing { deadline, how }
+                if now >= deadline || self.net.is_flushed() && self.providers.is_idle() =>
             {
                 self.end(how)
             }
-            Phase::Running | Phase::Leaving { .. } | Phase::Flushing { .. } | Phase::Over => {}
+            Phase::Running | Phase::Leaving { .. } | Phase::Flushing { .. } | Phase::Stopped => {}
         }
     }
 
     /// Closes all sockets, then notifies all handles and pending operations.
     fn end(&mut self, how: Ended) {
-        self.phase = Phase::Over;
+        self.phase = Phase::Stopped;
         self.net.close();
         self.providers = Providers::default();
         self.shared.commands.shut();
         self.pending = Pending::default();
         self.shared.services.close();
-        self.states.close();
+        self.transfers.close();
         self.shared.stop_listening();
         self.join = None;
         self.shared.events.end();
         self.shared.view.send_modify(|w| w.closed = true);
-        self.shared.leading.send_modify(LeaderState::close);
+        self.shared.leader_state.send_modify(LeaderState::close);
         log!(debug, self.shared; "member ended: {how:?}");
         // The process may exit as soon as the application learns of the end.
         crate::log::flush();
@@ -638,7 +640,7 @@ impl std::os::fd::AsRawFd for Member {
 /// Ends the member even if its driver panics or is cancelled, so that no caller waits forever.
 impl Drop for Member {
     fn drop(&mut self) {
-        if !matches!(self.phase, Phase::Over) {
+        if !matches!(self.phase, Phase::Stopped) {
             self.end(Ended::Unconfirmed);
         }
     }

@@ -1,9 +1,10 @@
 //! Runs a member: its node, its sockets, and the queues to and from the application.
 //!
-//! A [`Member`] works in turns and never blocks inside one. Waiting between turns is left to a
-//! driver: [`thread`] blocks on a thread of its own, [`task`] awaits on a tokio runtime, and
-//! [`Pump`](crate::Pump) lets the caller wait.
+//! A [`Member`] works in turns (event-loop iterations) and never blocks inside one. Waiting between
+//! turns is left to a driver: [`thread`] blocks on a thread of its own, [`task`] awaits on a tokio
+//! runtime, and [`Pump`](crate::Pump) lets the caller wait.
 
+mod blocked_warnings;
 mod budget;
 pub(crate) mod command_queue;
 mod event;
@@ -16,12 +17,11 @@ mod service;
 pub(crate) mod shared;
 pub(crate) mod size_limits;
 pub(crate) mod state;
-mod states;
 #[cfg(unix)]
 pub(crate) mod task;
 pub(crate) mod thread;
 mod timer_deferral;
-mod waits;
+mod transfers;
 mod warnings;
 
 pub(crate) use budget::Budget;

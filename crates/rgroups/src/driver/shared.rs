@@ -101,13 +101,13 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) commands: CommandQueue,
     pub(crate) events: EventQueue,
-    pub(crate) largest: SizeLimits,
+    pub(crate) size_limits: SizeLimits,
     /// Consumption is reported to the stack after this many bytes, or when no events are left.
-    pub(crate) report_consumed: u64,
+    pub(crate) consumed_report_threshold: u64,
     /// A description of where discovery searches for members, for the log.
     pub(crate) discovery_targets: String,
     pub(crate) view: watch::Sender<ViewState>,
-    pub(crate) leading: watch::Sender<LeaderState>,
+    pub(crate) leader_state: watch::Sender<LeaderState>,
     pub(crate) ended: watch::Sender<Ended>,
     /// Set if the leave abandoned undelivered messages.
     pub(crate) undelivered: OnceLock<CloseError>,
@@ -117,13 +117,13 @@ pub(crate) struct Shared {
     /// The members that block a send, set once it has been blocked for a second.
     pub(crate) blocked: Mutex<Option<Blocked>>,
     pub(crate) cuts: Cuts,
-    /// This member's primary claim for its view, if the stack has PRIMARY.
+    /// The primary status of this member's view and its expiry time, if the stack has PRIMARY.
     pub(crate) claim: Mutex<Option<PrimaryClaim>>,
     /// The [`Clock`] time, in nanoseconds, until which sends are admitted without checking the
     /// primary status with the stack.
     pub(crate) sends_until: AtomicU64,
-    /// The state transfer method. `acceptor` is the listener from which requesters read the state.
-    pub(crate) form: TransferMode,
+    /// How states are transferred. With STATE_SOCK, requesters connect to `acceptor`.
+    pub(crate) transfer_mode: TransferMode,
     pub(crate) acceptor: Mutex<ListenerState>,
     pub(crate) services: Services,
 }
@@ -139,27 +139,27 @@ pub(crate) enum ListenerState {
     Ended,
 }
 
-/// The cut of the most recently fetched state. The event reader checks only `number` until it
-/// changes, which avoids taking the lock.
+/// The cut (the set of included multicasts) of the most recently fetched state. The event reader
+/// checks only `generation` until it changes, which avoids taking the lock.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
-    number: AtomicU64,
+    generation: AtomicU64,
     last: Mutex<Option<Arc<Cut>>>,
 }
 
 impl Cuts {
-    /// Records the contents of a fetched state, and returns the number of the new cut.
+    /// Records the contents of a fetched state, and returns the generation of the new cut.
     pub(crate) fn add(&self, contains: Contents) -> u64 {
-        let number = self.number() + 1;
-        let cut = Arc::new(Cut::new(number, contains));
+        let generation = self.generation() + 1;
+        let cut = Arc::new(Cut::new(generation, contains));
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);
-        self.number.store(number, Ordering::Release);
-        number
+        self.generation.store(generation, Ordering::Release);
+        generation
     }
 
-    /// Returns the number of states fetched so far.
-    pub(crate) fn number(&self) -> u64 {
-        self.number.load(Ordering::Acquire)
+    /// Returns the current generation, which is the number of states fetched so far.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
     pub(crate) fn last(&self) -> Option<Arc<Cut>> {
@@ -176,7 +176,7 @@ pub(crate) struct Blocked {
 
 impl Shared {
     /// Returns whether sends are refused because the view is not known to be primary.
-    pub(crate) fn is_outside(&self) -> bool {
+    pub(crate) fn is_refusing_sends(&self) -> bool {
         let until = self.sends_until.load(Ordering::Relaxed);
         until != u64::MAX && until <= self.clock.now().0
     }
@@ -199,7 +199,7 @@ impl Shared {
         *self.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
     }
 
-    /// Returns the counters as of the driver's last turn.
+    /// Returns the counters as of the driver's last event-loop iteration.
     pub(crate) fn stats(&self) -> Stats {
         let mut s = *self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         s.dropped_over_inbound_limit = self.events.gauges().3;

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 /// Maximum bytes queued for one receiver. Further datagrams are dropped.
 const QUEUE_LIMIT: usize = 64_000_000;
-/// Maximum datagrams received per turn.
+/// Maximum datagrams received per turn (event-loop iteration).
 const PER_TURN: usize = 64;
 
 type Hubs = HashMap<String, Arc<Hub>>;
@@ -46,7 +46,7 @@ struct Queue {
 }
 
 /// The result of adding a datagram to a mailbox.
-enum Put {
+enum PutOutcome {
     /// The mailbox was empty, so its owner may need a wakeup.
     First,
     /// The owner was already woken and has not emptied the mailbox yet.
@@ -117,9 +117,9 @@ impl Port {
         self.alone |= to == Cast::Group && targets.is_empty();
         for m in targets {
             match m.put(from, bytes.clone()) {
-                Put::First => self.to_wake.push(Arc::clone(m)),
-                Put::More => {}
-                Put::Full => counters.datagrams_dropped += 1,
+                PutOutcome::First => self.to_wake.push(Arc::clone(m)),
+                PutOutcome::More => {}
+                PutOutcome::Full => counters.datagrams_dropped += 1,
             }
         }
         counters.datagrams_sent += 1;
@@ -159,14 +159,14 @@ impl Port {
 }
 
 impl Mailbox {
-    fn put(&self, from: SocketAddr, bytes: Bytes) -> Put {
+    fn put(&self, from: SocketAddr, bytes: Bytes) -> PutOutcome {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.bytes + bytes.len() > QUEUE_LIMIT {
-            return Put::Full;
+            return PutOutcome::Full;
         }
         queue.bytes += bytes.len();
         queue.datagrams.push_back((from, bytes));
-        if self.filled.swap(true, Ordering::AcqRel) { Put::More } else { Put::First }
+        if self.filled.swap(true, Ordering::AcqRel) { PutOutcome::More } else { PutOutcome::First }
     }
 }
 

@@ -201,7 +201,8 @@ impl Net {
     /// Blocks until a socket is ready, the waker is called, or `timeout` elapses.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
         self.counters.system_calls += 1;
-        // After EINTR or a similar error, the driver runs an empty turn and waits again.
+        // After EINTR or a similar error, the driver runs its event loop once without input and
+        // waits again.
         if self.poll.poll(&mut self.events, timeout).is_err() {
             self.counters.errors += 1;
             return;

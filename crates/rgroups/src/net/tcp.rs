@@ -28,7 +28,7 @@ const MAX_CONNECTIONS: usize = 4096;
 /// Maximum write queue of one connection, in bytes. The node applies backpressure well below this
 /// limit; a connection that exceeds it is aborted.
 const QUEUE_LIMIT: usize = 256_000_000;
-/// Maximum connections accepted per listener and turn.
+/// Maximum connections accepted per listener and turn (event-loop iteration).
 const ACCEPTS_PER_TURN: usize = 32;
 /// Pause after an accept error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -96,7 +96,7 @@ pub(crate) struct Streams {
     events: VecDeque<RawEvent>,
     /// Whether `events` contains an event that requires an immediate turn.
     urgent: bool,
-    accept_again: Option<Instant>,
+    accept_paused_until: Option<Instant>,
     chunk: BytesMut,
     connect_timeout: Duration,
     options: Options,
@@ -117,7 +117,7 @@ impl Streams {
             dirty: BTreeSet::new(),
             events: VecDeque::new(),
             urgent: false,
-            accept_again: None,
+            accept_paused_until: None,
             chunk: BytesMut::new(),
             connect_timeout,
             options: Options { recv_buf: 0, send_buf: 0, nodelay: true },
@@ -196,7 +196,7 @@ impl Streams {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.conns.values().filter_map(Conn::deadline).chain(self.accept_again).min()
+        self.conns.values().filter_map(Conn::deadline).chain(self.accept_paused_until).min()
     }
 
     pub(crate) fn ready(&mut self, token: Token, ev: &Event) {
@@ -248,7 +248,7 @@ impl Streams {
     }
 
     pub(crate) fn has_input(&self) -> bool {
-        let paused = self.accept_again.is_some();
+        let paused = self.accept_paused_until.is_some();
         self.urgent
             || !self.readable.is_empty()
             || (!paused && self.listeners.iter().any(|l| l.readable))
@@ -293,10 +293,10 @@ impl Streams {
 
     fn accept(&mut self, counters: &mut NetCounters) {
         let now = Instant::now();
-        if self.accept_again.is_some_and(|t| now < t) {
+        if self.accept_paused_until.is_some_and(|t| now < t) {
             return;
         }
-        self.accept_again = None;
+        self.accept_paused_until = None;
         for i in 0..self.listeners.len() {
             for _ in 0..ACCEPTS_PER_TURN {
                 let l = &mut self.listeners[i];
@@ -314,7 +314,7 @@ impl Streams {
                     Err(e) => {
                         log!(debug, _; "failed to accept a connection: {e}");
                         counters.errors += 1;
-                        self.accept_again = Some(now + ACCEPT_PAUSE);
+                        self.accept_paused_until = Some(now + ACCEPT_PAUSE);
                         break;
                     }
                 }
@@ -541,7 +541,7 @@ fn open_connection(
     from: Option<LocalIp>,
     options: Options,
 ) -> io::Result<TcpStream> {
-    let to = from.map_or(to, |local_ip| local_ip.reach(to));
+    let to = from.map_or(to, |local_ip| local_ip.with_local_scope(to));
     let s = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     s.set_nonblocking(true)?;
     options.apply(&SockRef::from(&s));

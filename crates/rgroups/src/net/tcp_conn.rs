@@ -12,7 +12,7 @@ use std::time::Instant;
 
 /// Slices per `writev`.
 const SLICES: usize = 64;
-/// Maximum bytes read from one connection per turn.
+/// Maximum bytes read from one connection per turn (event-loop iteration).
 pub(crate) const READ_CHUNK: usize = 256 * 1024;
 /// Reads smaller than this many bytes are copied, so that they do not pin the whole chunk.
 const COPY_BELOW: usize = 4096;

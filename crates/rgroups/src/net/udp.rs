@@ -20,7 +20,8 @@ use std::io;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Maximum receive calls per socket and turn, which bounds the input of a turn.
+/// Maximum receive calls per socket and turn (event-loop iteration), which bounds the input of a
+/// turn.
 const RECEIVES_PER_TURN: usize = 4;
 /// Maximum size of the send queue, in bytes.
 const QUEUE_LIMIT: usize = 16_000_000;
@@ -150,7 +151,7 @@ impl Udp {
 
     pub(crate) fn queue(&mut self, to: Cast, bytes: Bytes, counters: &mut NetCounters) {
         let to = match to {
-            Cast::To(a) => Some(self.local_ip.reach(a)),
+            Cast::To(a) => Some(self.local_ip.with_local_scope(a)),
             Cast::Group => self.group,
             Cast::Discovery => None,
         };
@@ -382,6 +383,8 @@ fn open_multicast(local_ip: LocalIp, group: SocketAddr, recv_buf: usize) -> io::
 pub(super) fn on_link(local_ip: LocalIp, group: SocketAddr) -> SocketAddr {
     match group.ip() {
         IpAddr::V4(_) => group,
-        IpAddr::V6(_) => LocalIp { scope: local_ip.interface(), ..local_ip }.reach(group),
+        IpAddr::V6(_) => {
+            LocalIp { scope: local_ip.interface(), ..local_ip }.with_local_scope(group)
+        }
     }
 }

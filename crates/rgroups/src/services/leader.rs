@@ -71,7 +71,7 @@ impl Leader {
 
 impl Leaders {
     pub(crate) fn new(shared: &Arc<Shared>) -> Self {
-        Self { inner: shared.leading.subscribe(), shared: Arc::clone(shared), seen: 0 }
+        Self { inner: shared.leader_state.subscribe(), shared: Arc::clone(shared), seen: 0 }
     }
 
     /// Returns the current leader, without marking it as seen.
@@ -81,13 +81,13 @@ impl Leaders {
     /// leader even before it receives any message.
     #[must_use]
     pub fn latest(&self) -> Leader {
-        let leading = *self.inner.borrow();
+        let leader_state = *self.inner.borrow();
         let claim = *self.shared.claim.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.shared.clock.now();
-        if leading.closed || claim.is_some_and(|c| c.at(now) != PrimaryStatus::Yes) {
+        if leader_state.closed || claim.is_some_and(|c| c.at(now) != PrimaryStatus::Yes) {
             return Leader::Nobody;
         }
-        self.to_leader(leading)
+        self.to_leader(leader_state)
     }
 
     /// Returns the current leader on the first call, and waits for a change on later calls. Returns
@@ -100,16 +100,16 @@ impl Leaders {
     /// This method is cancel safe. A change is marked as seen only when it is returned.
     pub async fn next(&mut self) -> Option<Leader> {
         let seen = self.seen;
-        let leading = *self.inner.wait_for(|l| l.closed || l.changes > seen).await.ok()?;
-        if leading.closed {
+        let leader_state = *self.inner.wait_for(|l| l.closed || l.changes > seen).await.ok()?;
+        if leader_state.closed {
             return None;
         }
-        self.seen = leading.changes;
-        Some(self.to_leader(leading))
+        self.seen = leader_state.changes;
+        Some(self.to_leader(leader_state))
     }
 
-    fn to_leader(&self, leading: LeaderState) -> Leader {
-        match leading.leader {
+    fn to_leader(&self, leader_state: LeaderState) -> Leader {
+        match leader_state.leader {
             None => Leader::Nobody,
             Some(member) if member == self.shared.local => Leader::Me,
             Some(member) => Leader::Other(member),

@@ -12,7 +12,7 @@ pub struct Code {
     pub jgrp: Option<&'static str>,
     /// A description of the condition.
     pub meaning: &'static str,
-    /// A suggested fix. Empty if there is none.
+    /// A suggested fix, or a statement that no action is needed.
     pub remedy: &'static str,
 }
 
@@ -67,7 +67,7 @@ pub const ALL: &[Code] = &[
         "RG0104",
         None,
         "the protocols do not form a valid stack",
-        "fix the conflict that the message describes",
+        "add, remove or reorder protocols as the message describes",
     ),
     code(
         "RG0105",
@@ -82,7 +82,12 @@ pub const ALL: &[Code] = &[
         "a property reference is unterminated or undefined",
         "write ${name:default}, or define the property with -D",
     ),
-    code("RG0108", None, "failed to read a configuration file", "see the message for the cause"),
+    code(
+        "RG0108",
+        None,
+        "failed to read a configuration file",
+        "check the path and the permissions; the message gives the cause",
+    ),
     code("RG0109", None, "conflicting attribute values", "change one of the two reported values"),
     code(
         "RG0110",
@@ -96,13 +101,18 @@ pub const ALL: &[Code] = &[
         "the attribute does not apply to rgroups",
         "no action needed: the attribute is ignored",
     ),
-    code("RG0112", None, "the protocol is accepted but omitted from the stack", "no action needed"),
+    code(
+        "RG0112",
+        None,
+        "the protocol is replaced by an equivalent one, or omitted from the stack",
+        "no action needed: the message names the replacement, or the reason for the omission",
+    ),
     code("RG0113", None, "obsolete attribute", "remove the attribute"),
     code(
         "RG0114",
         None,
         "the value has no effect or is unsupported in rgroups",
-        "see the message for the reason",
+        "change or remove the attribute; the message gives the reason",
     ),
     code("RG0115", None, "misplaced configuration element", "move or remove the reported element"),
     code(
@@ -152,7 +162,8 @@ pub const ALL: &[Code] = &[
         "RG0308",
         None,
         "a suspected member is being excluded",
-        "if the member is alive, its host or network is slower than failure detection allows",
+        "if the member is alive, fix its host or network, or raise the failure detection \
+         timeouts",
     ),
     code(
         "RG0309",
@@ -181,7 +192,12 @@ pub const ALL: &[Code] = &[
         "the named member reads too slowly: speed it up, or raise max_credits",
     ),
     code("RG0411", None, "the channel is closed", "connect a new channel"),
-    code("RG0412", None, "the destination is not in the view", ""),
+    code(
+        "RG0412",
+        None,
+        "the destination is not in the view",
+        "send only to members of the current view; a restarted member has a new address",
+    ),
     code(
         "RG0413",
         None,
@@ -267,8 +283,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0436",
         None,
-        "a custom protocol dropped a message, or is missing",
-        "check the custom protocols of the stack",
+        "a custom protocol dropped a message, or no protocol provides the requested service",
+        "check the custom protocols of the stack, or add the one that provides the service",
     ),
     code(
         "RG0440",
@@ -295,7 +311,12 @@ pub const ALL: &[Code] = &[
         "received a message whose sender is not a member address",
         "run `rgroups decode` on a capture",
     ),
-    code("RG0449", None, "dropped input from a peer", ""),
+    code(
+        "RG0449",
+        None,
+        "dropped input from a peer for another reason",
+        "see the DROPPED metrics, which count dropped input by reason",
+    ),
     code(
         "RG0602",
         None,
@@ -308,7 +329,12 @@ pub const ALL: &[Code] = &[
         "state transfer timed out",
         "increase the timeout, or fetch from another member",
     ),
-    code("RG0604", None, "the requested state provider is not in the view", ""),
+    code(
+        "RG0604",
+        None,
+        "the requested state provider is not in the view",
+        "choose a member of the current view, or let rgroups choose the provider",
+    ),
     code("RG0605", None, "a state transfer is already in progress", "wait for it to finish"),
     code(
         "RG0606",
@@ -316,14 +342,24 @@ pub const ALL: &[Code] = &[
         "state transfer requires STATE, STATE_SOCK or STATE_TRANSFER",
         "add one to the stack; the presets include STATE_TRANSFER",
     ),
-    code("RG0607", None, "the channel was closed during a state transfer", ""),
+    code(
+        "RG0607",
+        None,
+        "the channel was closed during a state transfer",
+        "connect a new channel and fetch the state again",
+    ),
     code(
         "RG0608",
         None,
         "the application stopped reading a streamed state",
         "read the state to the end",
     ),
-    code("RG0609", None, "the requester no longer needs the state", "no action needed"),
+    code(
+        "RG0609",
+        None,
+        "the requester no longer needs the state",
+        "stop writing the state and drop the writer",
+    ),
     code(
         "RG0610",
         None,
@@ -346,13 +382,14 @@ pub const ALL: &[Code] = &[
         "RG0803",
         None,
         "an RPC timed out",
-        "if the message states that the request was not sent, the target reads too slowly",
+        "increase the timeout; if the message states that the request was not sent, the target \
+         reads too slowly",
     ),
     code(
         "RG0804",
         None,
         "the target left during an RPC",
-        "the request may or may not have been executed",
+        "the request may have been executed: repeat it only if it is idempotent",
     ),
     code(
         "RG0805",
@@ -420,7 +457,7 @@ pub const ALL: &[Code] = &[
         "RG0904",
         None,
         "the coordinator refused a counter operation",
-        "see the message for the reason",
+        "fix the cause that the message gives, then retry",
     ),
     code(
         "RG0905",
@@ -475,13 +512,13 @@ pub const ALL: &[Code] = &[
         "RG1003",
         None,
         "a map key or value is unsupported or has the wrong type",
-        "see the message for the reason",
+        "use supported key and value types, and the same types on all members",
     ),
     code(
         "RG1004",
         None,
         "a map change was not confirmed by all members",
-        "the change is still in flight to the members that the message lists",
+        "do not repeat the change: it is still in flight to the members that the message lists",
     ),
     code(
         "RG1005",

@@ -228,7 +228,7 @@ pub enum SendError {
     #[error("waiting for acknowledgements requires RSVP in the stack")]
     NoRsvp,
     /// A custom protocol layer dropped the message.
-    #[error("a protocol layer dropped the message")]
+    #[error("message was not sent: a custom protocol layer dropped it")]
     Dropped,
     /// No layer of the stack provides the requested service. Contains the service name.
     #[error("the stack has no {0} service")]

@@ -160,7 +160,7 @@ impl Message {
 
     /// Returns the payload if this is a multicast of non-empty bytes without flags.
     #[inline]
-    pub(crate) fn bare_mut(&mut self) -> Option<&mut Bytes> {
+    pub(crate) fn plain_payload_mut(&mut self) -> Option<&mut Bytes> {
         match &mut self.payload {
             Payload::Bytes(b) if self.dest.is_none() && self.flags.is_empty() && !b.is_empty() => {
                 Some(b)

@@ -41,7 +41,7 @@ pub struct Stats {
     pub merges: u64,
     /// Messages without flow control that were dropped because `inbound_limit` was reached.
     pub dropped_over_inbound_limit: u64,
-    /// Turns that the driver has run. The count grows slowly on an idle member.
+    /// Iterations of the driver's event loop. The count grows slowly on an idle member.
     pub turns: u64,
     /// System calls that the driver made to poll, read or write its sockets.
     pub system_calls: u64,

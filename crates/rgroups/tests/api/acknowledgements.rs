@@ -21,9 +21,9 @@ fn flush(ch: &Channel) -> SyncOutcome {
 }
 
 /// Panics on the message "poison" and forwards the text of all others.
-struct Fragile(mpsc::Sender<String>);
+struct PanickingReceiver(mpsc::Sender<String>);
 
-impl Receiver for Fragile {
+impl Receiver for PanickingReceiver {
     async fn message(&mut self, m: Message) {
         let text = m.text().expect("text");
         assert_ne!(text, "poison");
@@ -31,18 +31,19 @@ impl Receiver for Fragile {
     }
 }
 
-/// Returns a sender, a member with a [`Fragile`] receiver, and the texts that it handled.
-fn with_fragile_receiver(config: Config) -> (Member, Channel, mpsc::Receiver<String>) {
+/// Returns a sender, a member with a [`PanickingReceiver`] receiver, and the texts that it handled.
+fn with_panicking_receiver(config: Config) -> (Member, Channel, mpsc::Receiver<String>) {
     let mut a = join(&config, "A");
     let (tx, handled) = mpsc::channel();
-    let b = block_on(Channel::builder(config).name("B").connect_with("test", Fragile(tx)));
+    let b =
+        block_on(Channel::builder(config).name("B").connect_with("test", PanickingReceiver(tx)));
     await_view(&mut a, |v| v.members().len() == 2);
     (a, b.expect("joins"), handled)
 }
 
 #[test]
 fn a_panicking_callback_is_reported_as_failed_and_called_again() {
-    let (a, b, handled) = with_fragile_receiver(config(Kind::InProcess));
+    let (a, b, handled) = with_panicking_receiver(config(Kind::InProcess));
     assert_eq!(send_and_wait(&a.ch, Message::multicast("poison")).failed, [b.address()]);
     assert!(send_and_wait(&a.ch, Message::multicast("next")).is_success());
     assert_eq!(handled.try_recv().as_deref(), Ok("next"));
@@ -52,7 +53,7 @@ fn a_panicking_callback_is_reported_as_failed_and_called_again() {
 fn the_failure_of_an_earlier_message_fails_the_next_synchronous_send() {
     let ordered = config(Kind::InProcess).with_total_order().expect("valid");
     for config in [config(Kind::InProcess), ordered] {
-        let (a, b, _handled) = with_fragile_receiver(config);
+        let (a, b, _handled) = with_panicking_receiver(config);
         for flags in [Flags::empty(), Flags::OOB, Flags::RSVP_NB] {
             block_on(a.ch.send(Message::multicast("poison").with_flags(flags))).expect("sent");
             let outcome = send_and_wait(&a.ch, Message::multicast("fine"));
@@ -64,7 +65,7 @@ fn the_failure_of_an_earlier_message_fails_the_next_synchronous_send() {
 
 #[test]
 fn a_failure_is_reported_by_the_next_flush() {
-    let (a, b, _handled) = with_fragile_receiver(config(Kind::InProcess));
+    let (a, b, _handled) = with_panicking_receiver(config(Kind::InProcess));
     assert!(flush(&a.ch).is_success());
     block_on(a.ch.send(Message::multicast("poison"))).expect("sent");
     assert_eq!(flush(&a.ch).failed, [b.address()]);
@@ -94,7 +95,7 @@ fn a_member_whose_reader_panicked_fails_every_later_message() {
 }
 
 #[test]
-fn a_pure_sender_is_neither_acknowledged_nor_a_failure() {
+fn send_only_member_is_neither_acknowledged_nor_failed() {
     let (a, b, events) = pair();
     drop(events);
     for outcome in [send_and_wait(&a.ch, Message::multicast("x")), flush(&a.ch)] {
@@ -240,8 +241,8 @@ fn no_fc_messages_are_not_dropped_with_very_large_credits() {
     }
 }
 
-/// The driver submits about 1 MB per turn, so most of these messages are still in the command queue
-/// when the flush request arrives.
+/// The driver submits about 1 MB per event-loop iteration, so most of these messages are still in
+/// the command queue when the flush request arrives.
 #[test]
 fn a_flush_covers_messages_that_the_driver_has_not_submitted_yet() {
     const COUNT: u32 = 3_800;

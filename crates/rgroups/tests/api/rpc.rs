@@ -124,7 +124,7 @@ fn member_without_handlers_returns_no_such_method() {
 }
 
 /// Returns a single-threaded dispatcher whose handler calls its client back recursively.
-fn deep(m: &Member) -> Dispatcher {
+fn recursive_dispatcher(m: &Member) -> Dispatcher {
     Dispatcher::builder(&m.ch)
         .threads(1)
         .handle("deep", |caller: Caller, left: u32| async move {
@@ -142,7 +142,7 @@ fn deep(m: &Member) -> Dispatcher {
 #[test]
 fn nested_rpcs_complete_with_one_thread_per_member() {
     let group = members(2);
-    let (a, _b) = (deep(&group[0]), deep(&group[1]));
+    let (a, _b) = (recursive_dispatcher(&group[0]), recursive_dispatcher(&group[1]));
     let to = group[1].ch.address();
     assert_eq!(block_on(a.call::<_, u32>(to, "deep", 100u32, options())), Ok(100));
 }
@@ -338,7 +338,7 @@ fn channel_thread_handlers_run_in_order_and_may_nest() {
 #[test]
 fn dropping_the_last_dispatcher_leaves_the_group() {
     let mut group = members(2);
-    let b = deep(&group[1]);
+    let b = recursive_dispatcher(&group[1]);
     drop(group.pop());
     let alone = |m: &mut Member| m.ch.view().members().len();
     assert_eq!(alone(&mut group[0]), 2, "the dispatcher holds the channel");

@@ -1,4 +1,4 @@
-//! The tail of a crashed member through the public API.
+//! Repair of the tail (the last multicasts) of a crashed member, through the public API.
 
 use crate::common;
 

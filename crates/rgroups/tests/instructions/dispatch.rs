@@ -13,7 +13,7 @@ const TIMES: u64 = 1000;
 const BATCH: u64 = 32;
 
 /// A no-op layer. The top one sends a message per command; the bottom one delivers a batch per
-/// turn.
+/// turn (event-loop iteration).
 #[derive(Debug)]
 struct Idle {
     interests: Interests,

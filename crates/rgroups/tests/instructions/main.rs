@@ -46,7 +46,7 @@ const LOADS: [Load; 16] = [
     ("deliver 1000 B: four members, total order", || flow(Cluster::formed(4, true), 1000, 200)),
     (WINDOWS, || steady(64, 500, true)),
     (CREDITS, || steady(64, 500, true)),
-    ("pass 64 B to the application, in batches", hand_over),
+    ("pass 64 B to the application, in batches", deliver_to_application),
     ("dispatch: down 16 no-op layers", || dispatch::down(&dispatch::sixteen_layers()).0),
     ("dispatch: down no-op layers with the interests of udp.xml", || {
         dispatch::down(&dispatch::udp()).0
@@ -133,8 +133,8 @@ fn read_list() -> u64 {
     messages.len() as u64
 }
 
-/// Has four members each send `messages` multicasts per turn, measured after a warm-up that grows
-/// the buffers.
+/// Has four members each send `messages` multicasts per turn (event-loop iteration), measured after
+/// a warm-up that grows the buffers.
 fn steady(size: usize, messages: usize, separate_commands: bool) -> u64 {
     let mut cluster = Cluster::formed(4, false);
     cluster.separate_commands = separate_commands;
@@ -168,7 +168,7 @@ fn flow(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
 }
 
 /// Measures a single member reading its own multicasts.
-fn hand_over() -> u64 {
+fn deliver_to_application() -> u64 {
     let joining = rgroups::Channel::builder(rgroups::Config::in_process()).connect_pumped("steady");
     let (mut pump, mut events) = joining.expect("a valid stack");
     while pump.channel().is_none() && pump.pump(Duration::from_millis(10)) {}

@@ -1,7 +1,7 @@
 //! Runs the [`SendWindows`] of a real channel for multicasts.
 //!
 //! A send that has credit completes before the stack sees it, and consecutive admitted messages
-//! enter the stack as one message run.
+//! enter the stack as one message run, which the stack processes as a unit.
 
 use rgroups_core::node::{Node, QueueId, SendWindows, send_cost};
 use rgroups_core::types::send;
@@ -15,7 +15,7 @@ pub(super) struct Admission {
     windows: SendWindows,
     /// Multicasts that are waiting for their result.
     waiting: BTreeSet<OpId>,
-    /// Number of waiting multicasts that completed since the last turn.
+    /// Number of waiting multicasts that completed since the last turn (event-loop iteration).
     completed: u32,
     closed: bool,
 }
@@ -36,7 +36,7 @@ impl Admission {
                 Command::Disconnect => self.closed = true,
                 Command::Send(send) if send.message.dest.is_none() => {
                     let cost = send_cost(send.message.length());
-                    let eligible = has_credit && !self.closed && is_plain(send);
+                    let eligible = has_credit && !self.closed && has_no_send_options(send);
                     if eligible && self.windows.admit(QUEUE, cost, false).is_ok() {
                         admitted.extend(send.op.take());
                     } else if let Some(op) = send.op {
@@ -57,7 +57,7 @@ impl Admission {
     }
 }
 
-fn is_plain(send: &send::SendRequest) -> bool {
+fn has_no_send_options(send: &send::SendRequest) -> bool {
     send.sync.is_none() && send.deadline.is_none() && !send.try_only
 }
 

@@ -168,10 +168,10 @@ impl Cluster {
             incarnations.rev().find(|l| self.host(n) == Some(l.host)).map(|l| l.id)
         };
         let to: Option<Vec<Uuid>> = call.to.as_ref().map(|to| to.iter().filter_map(id).collect());
-        Some(self.make(incarnation, to, call, None))
+        Some(self.issue_rpc(incarnation, to, call, None))
     }
 
-    fn make(
+    fn issue_rpc(
         &mut self,
         incarnation: Incarnation,
         to: Option<Vec<Uuid>>,
@@ -249,7 +249,7 @@ impl Cluster {
                 let left = request.until.map_or(NESTED_TIMEOUT, |until| until.since(local));
                 let call =
                     OutgoingRpc { to: None, wait: Wait::All, within: left, size: 0, behaviour };
-                let inner = self.make(incarnation, None, &call, Some(op));
+                let inner = self.issue_rpc(incarnation, None, &call, Some(op));
                 if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut())
                 {
                     process.nested.insert(inner, nested);

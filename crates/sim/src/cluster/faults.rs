@@ -51,9 +51,10 @@ impl Cluster {
             assert!(joined, "seed {seed}: {name} failed to join");
         }
         let has_all = |v: Arc<View>| v.members.len() == names.len();
-        let whole = |c: &Cluster| names.iter().all(|n| c.view(n.as_ref()).is_some_and(has_all));
+        let all_have_full_view =
+            |c: &Cluster| names.iter().all(|n| c.view(n.as_ref()).is_some_and(has_all));
         assert!(
-            self.run_until(Duration::from_secs(60), whole),
+            self.run_until(Duration::from_secs(60), all_have_full_view),
             "seed {seed}: no common view formed"
         );
     }
@@ -176,15 +177,15 @@ impl Cluster {
 
     /// Kills the process; its kernel closes its connections.
     pub fn crash(&mut self, name: &str) {
-        self.die(name, Exit::Killed);
+        self.kill_process(name, Exit::Killed);
     }
 
     /// Powers off the node's host. The host does not respond until the node is started again.
     pub fn power_off(&mut self, name: &str) {
-        self.die(name, Exit::PowerOff);
+        self.kill_process(name, Exit::PowerOff);
     }
 
-    fn die(&mut self, name: &str, how: Exit) {
+    fn kill_process(&mut self, name: &str, how: Exit) {
         let Some(incarnation) = self.incarnation(name) else { return };
         self.record(Some(incarnation), EventKind::Died { power_off: how == Exit::PowerOff });
         self.end_process(incarnation, how);
@@ -222,7 +223,7 @@ impl Cluster {
         self.consume(incarnation);
     }
 
-    /// Delays every turn of the node by `by`.
+    /// Delays every turn (event-loop iteration) of the node by `by`.
     pub fn slow(&mut self, name: &str, by: Duration) {
         let Some(member) = self.member_mut(name) else { return };
         if member.slowness != by {

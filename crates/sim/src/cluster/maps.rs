@@ -4,7 +4,9 @@
 use super::Cluster;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, MapEnd, MapFact};
-use rgroups_core::services::map::{Change, Commit, Duty, Next, Replica, Replicator, Undone};
+use rgroups_core::services::map::{
+    Change, Commit, CommitFailure, Next, Replica, Replicator, ReplicatorAction,
+};
 use rgroups_core::services::rpc::{Call, Invocation, Requested, Respond, Wait};
 use rgroups_core::stack::app::StateEnd;
 use rgroups_core::wire::Flags;
@@ -54,7 +56,10 @@ impl Cluster {
         let commit = Commit::new(self.history.id(incarnation), change, standing).ok()?;
         let change_id = self.history.facts.len();
         self.record(Some(incarnation), EventKind::Map(MapFact::Changes(change_id, change.clone())));
-        self.call_for(incarnation, PendingChange { change_id, commit, until: self.now + within });
+        self.send_change_rpc(
+            incarnation,
+            PendingChange { change_id, commit, until: self.now + within },
+        );
         Some(change_id)
     }
 
@@ -134,20 +139,24 @@ impl Cluster {
             && let Some(duty) = map.replicator.poll()
         {
             match duty {
-                Duty::Answer(request, answer) => {
+                ReplicatorAction::Answer(request, answer) => {
                     self.submit(incarnation, Respond { request, answer }.detached())
                 }
-                Duty::Call(call) => {
+                ReplicatorAction::Call(call) => {
                     let command = call.command(map.next_call(), None);
                     self.submit(incarnation, command);
                 }
-                Duty::Fetch(from) => self.request_state(incarnation, Some(from), STATE_TIMEOUT),
-                Duty::Changed(_) | Duty::Merged(..) | Duty::Diverged(..) => {}
+                ReplicatorAction::Fetch(from) => {
+                    self.request_state(incarnation, Some(from), STATE_TIMEOUT)
+                }
+                ReplicatorAction::Changed(_)
+                | ReplicatorAction::Merged(..)
+                | ReplicatorAction::Diverged(..) => {}
             }
         }
     }
 
-    fn call_for(&mut self, incarnation: Incarnation, pending: PendingChange) {
+    fn send_change_rpc(&mut self, incarnation: Incarnation, pending: PendingChange) {
         let timeout = pending.until.since(self.now);
         let Some(map) = self.map_of(incarnation) else { return };
         let (op, ask) = (map.next_call(), Invocation::Values(pending.commit.call()));
@@ -161,9 +170,9 @@ impl Cluster {
         let Some(mut pending) = map.changes.remove(&op) else { return };
         let end = match result.clone().output::<Call>() {
             Ok(outcome) => match pending.commit.ended(&outcome.rows, map.replicator.standing()) {
-                Next::Call => return self.call_for(incarnation, pending),
+                Next::Call => return self.send_change_rpc(incarnation, pending),
                 Next::End(Ok(answer)) => MapEnd::Done(answer),
-                Next::End(Err(Undone::NotInStep)) => MapEnd::NotDone,
+                Next::End(Err(CommitFailure::NotInStep)) => MapEnd::NotDone,
                 Next::End(Err(_)) => MapEnd::Unknown,
             },
             Err(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,

@@ -18,7 +18,7 @@ pub(super) struct Member {
     pub(super) name: String,
     pub(super) incarnations: u32,
     pub(super) drift: Drift,
-    /// Minimum delay between an input and the turn that processes it.
+    /// Minimum delay between an input and the turn (event-loop iteration) that processes it.
     pub(super) slowness: Duration,
     pub(super) consumption: Consumption,
     pub(super) state_policy: StatePolicy,

@@ -29,7 +29,7 @@ mod turn;
 
 use crate::addresses;
 use crate::agenda::Agenda;
-use crate::connections::{Context, Effect, Incarnation, Kernel, Step, Streams};
+use crate::connections::{ConnectionEvent, Context, Effect, Incarnation, Kernel, Streams};
 use crate::coverage::Coverage;
 use crate::filter::Rule;
 use crate::history::{EventKind, Fact, History, MessageId, ResponseKind, SentMessage};
@@ -73,7 +73,7 @@ pub struct Settings {
     pub link: Link,
     /// The properties of the simulated kernels.
     pub kernel: Kernel,
-    /// Delay between the arrival of an input and the turn that processes it.
+    /// Delay between the arrival of an input and the turn (event-loop iteration) that processes it.
     pub turn_delay: Duration,
     /// How long a discovery provider takes to look up members.
     pub lookup_delay: Duration,
@@ -169,7 +169,7 @@ enum SimEvent {
     /// A datagram arrives.
     Datagram { to: Host, event: RawEvent, in_flight: Option<InFlight> },
     /// A connection step is due.
-    Stream(Step),
+    Stream(ConnectionEvent),
     /// The application consumes its next item.
     Consume(Incarnation),
     /// The application responds to an RPC.

@@ -13,9 +13,9 @@ type Shape = (Uuid, bool, Kind, usize);
 /// See [`SentMessage::size`](crate::history::SentMessage::size).
 pub(super) fn size(message: &Message) -> usize {
     /// Allowance in bytes for the addresses and RSVP headers that are added before encoding.
-    const ADDED: usize = 128;
+    const HEADER_ALLOWANCE: usize = 128;
     match message.body {
-        Body::Object(_) | Body::Composite(_) => message.encoded_len() + ADDED,
+        Body::Object(_) | Body::Composite(_) => message.encoded_len() + HEADER_ALLOWANCE,
         _ => message.length(),
     }
 }
@@ -57,14 +57,15 @@ impl Payloads {
         body: &Body,
     ) -> Result<MessageId, &'static str> {
         const UNKNOWN: &str = "the message was never sent";
-        let (kind, content) = Kind::unwrap(body).ok_or("the payload type is wrong")?;
+        let (kind, content) =
+            Kind::unwrap(body).ok_or("its payload type differs from the type sent")?;
         if content.len() < SMALLEST && content.iter().all(|b| *b == 0) {
             return self.short.get(&(from, multicast, kind, content.len())).copied().ok_or(UNKNOWN);
         }
-        let id = payload::read(&content).ok_or("the content is wrong")?;
+        let id = payload::read(&content).ok_or("its content is corrupted")?;
         match *self.sent.get(&id).ok_or(UNKNOWN)? {
-            (_, size) if size != content.len() => Err("the length is wrong"),
-            (sent, _) if sent != kind => Err("the payload type is wrong"),
+            (_, size) if size != content.len() => Err("its length differs from the length sent"),
+            (sent, _) if sent != kind => Err("its payload type differs from the type sent"),
             _ => Ok(id),
         }
     }
@@ -89,6 +90,9 @@ mod tests {
             assert_eq!(payloads.identify(from, true, body), Ok(*id));
         }
         let retyped = Kind::Object.wrap(payload::make(MessageId(4), 100));
-        assert_eq!(payloads.identify(from, true, &retyped), Err("the payload type is wrong"));
+        assert_eq!(
+            payloads.identify(from, true, &retyped),
+            Err("its payload type differs from the type sent")
+        );
     }
 }

@@ -82,8 +82,9 @@ impl Cluster {
         else {
             return Vec::new();
         };
-        // Traces are read after the turn, so the purge may precede a view installed in the same
-        // turn. Members that this view brings back were not members at the time of the purge.
+        // Traces are read after the turn (event-loop iteration), so the purge may precede a view
+        // installed in the same turn. Members that this view brings back were not members at the
+        // time of the purge.
         let precedes_view = || {
             !self.history.facts_of(incarnation).any(|(_, f)| {
                 matches!(f.event, EventKind::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)

@@ -8,9 +8,9 @@ use rgroups_core::{Cx, Interests, Protocol, Spec};
 
 /// A layer that passes the application's messages down.
 #[derive(Debug)]
-struct Shout;
+struct RawMulticast;
 
-impl Protocol for Shout {
+impl Protocol for RawMulticast {
     fn spec(&self) -> Spec {
         Spec {
             name: "SHOUT",
@@ -29,12 +29,12 @@ impl Protocol for Shout {
     }
 }
 
-fn shouting(transport: impl Into<ProtocolConfig>) -> StackPlan {
-    let shout = ProtocolConfig::custom("SHOUT", || Shout);
-    StackPlan::new([transport.into(), PingConfig::default().into(), shout])
+fn raw_multicast_stack(transport: impl Into<ProtocolConfig>) -> StackPlan {
+    let sender = ProtocolConfig::custom("SHOUT", || RawMulticast);
+    StackPlan::new([transport.into(), PingConfig::default().into(), sender])
 }
 
-fn trio(seed: u64, plan: StackPlan, link: Link) -> Cluster {
+fn three_nodes(seed: u64, plan: StackPlan, link: Link) -> Cluster {
     let mut cluster = Cluster::new(Settings { link, ..Settings::new(seed, plan) });
     for name in ["A", "B", "C"] {
         cluster.start(name);
@@ -50,7 +50,7 @@ fn delivered(cluster: &Cluster, name: &str) -> usize {
     cluster.history().facts.iter().filter(delivered).count()
 }
 
-fn shout_ten_times(cluster: &mut Cluster) {
+fn multicast_ten_times(cluster: &mut Cluster) {
     for _ in 0..10 {
         cluster.send("A", &Outgoing::new(None, 100));
         cluster.run_for(Duration::from_millis(10));
@@ -59,27 +59,27 @@ fn shout_ten_times(cluster: &mut Cluster) {
 
 #[test]
 fn multicast_datagram_reaches_all_nodes() {
-    let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
-    shout_ten_times(&mut cluster);
+    let mut cluster = three_nodes(1, raw_multicast_stack(UdpConfig::default()), Link::lan());
+    multicast_ten_times(&mut cluster);
     assert_eq!((delivered(&cluster, "B"), delivered(&cluster, "C")), (10, 10));
 }
 
 #[test]
 fn partition_blocks_datagrams_until_healed() {
-    let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
+    let mut cluster = three_nodes(1, raw_multicast_stack(UdpConfig::default()), Link::lan());
     cluster.partition(&[&["A", "B"], &["C"]]);
-    shout_ten_times(&mut cluster);
+    multicast_ten_times(&mut cluster);
     assert_eq!((delivered(&cluster, "B"), delivered(&cluster, "C")), (10, 0));
     cluster.heal();
-    shout_ten_times(&mut cluster);
+    multicast_ten_times(&mut cluster);
     assert_eq!(delivered(&cluster, "C"), 10);
 }
 
 #[test]
 fn paused_node_receives_datagrams_on_resume() {
-    let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
+    let mut cluster = three_nodes(1, raw_multicast_stack(UdpConfig::default()), Link::lan());
     cluster.freeze("B");
-    shout_ten_times(&mut cluster);
+    multicast_ten_times(&mut cluster);
     assert_eq!(delivered(&cluster, "B"), 0);
     cluster.resume("B");
     cluster.run_for(Duration::from_secs(1));
@@ -88,9 +88,9 @@ fn paused_node_receives_datagrams_on_resume() {
 
 #[test]
 fn restarted_node_has_a_new_name_and_receives() {
-    let mut cluster = trio(1, shouting(UdpConfig::default()), Link::lan());
+    let mut cluster = three_nodes(1, raw_multicast_stack(UdpConfig::default()), Link::lan());
     cluster.restart("B");
-    shout_ten_times(&mut cluster);
+    multicast_ten_times(&mut cluster);
     let incarnation = cluster.incarnation("B").unwrap();
     assert_eq!(cluster.history().name(incarnation), "B.2");
     assert_eq!(delivered(&cluster, "B"), 10);
@@ -99,10 +99,11 @@ fn restarted_node_has_a_new_name_and_receives() {
 #[test]
 fn seed_determines_the_transcript() {
     let run = |seed| {
-        let mut cluster = trio(seed, shouting(UdpConfig::default()), Link::lossy());
+        let mut cluster =
+            three_nodes(seed, raw_multicast_stack(UdpConfig::default()), Link::lossy());
         for name in ["A", "B", "C"] {
             cluster.send(name, &Outgoing::new(None, 500));
-            shout_ten_times(&mut cluster);
+            multicast_ten_times(&mut cluster);
         }
         cluster.transcript().hash()
     };
@@ -112,7 +113,7 @@ fn seed_determines_the_transcript() {
 
 #[test]
 fn fast_clock_causes_no_busy_loop() {
-    let mut cluster = Cluster::new(Settings::new(1, shouting(UdpConfig::default())));
+    let mut cluster = Cluster::new(Settings::new(1, raw_multicast_stack(UdpConfig::default())));
     cluster.drift("A", 200_000);
     cluster.start("A");
     cluster.run_for(Duration::from_secs(10));

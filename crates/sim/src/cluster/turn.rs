@@ -1,4 +1,5 @@
-//! Runs one turn of a node: pending inputs, then timers, then the node's outputs.
+//! Runs one turn (event-loop iteration) of a node: pending inputs, then timers, then the node's
+//! outputs.
 
 use super::calls::is_rpc;
 use super::copies::Route;
@@ -22,7 +23,7 @@ const LENGTH_PREFIX: usize = 4;
 
 /// How a process ended during a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum ProcessEnd {
     Left { confirmed: bool },
     Failed,
 }
@@ -60,7 +61,7 @@ impl Cluster {
             }
         }
         for event in &inputs {
-            self.with_streams(|s, cx| s.taken(incarnation, event, cx));
+            self.with_streams(|s, cx| s.on_read(incarnation, event, cx));
         }
         let worked = self.guarded(incarnation, |node| {
             if !consumed.is_empty() {
@@ -120,17 +121,17 @@ impl Cluster {
         let unserved = super::sampling::unserved(process.node.stack());
         let timer = process.node.poll_deadline().is_some();
         let connections = self.streams.open_at(incarnation);
-        if ending != Ending::Failed {
+        if ending != ProcessEnd::Failed {
             self.record(Some(incarnation), EventKind::Handles { connections, timer });
         }
         self.record(Some(incarnation), EventKind::SeqnosNotFound(unserved));
         self.record(Some(incarnation), EventKind::TokensOutstanding(unresolved));
-        let confirmed = ending == Ending::Left { confirmed: true };
+        let confirmed = ending == ProcessEnd::Left { confirmed: true };
         self.record(Some(incarnation), EventKind::Left { confirmed });
         self.end_process(incarnation, Exit::Orderly);
     }
 
-    fn drain_polls(&mut self, incarnation: Incarnation, local: Time) -> Option<Ending> {
+    fn drain_polls(&mut self, incarnation: Incarnation, local: Time) -> Option<ProcessEnd> {
         let mut ending = None;
         let host = self.history.incarnations[incarnation.0].host;
         while let Some((_, fact)) = self.node_of(incarnation)?.poll_trace() {
@@ -153,7 +154,7 @@ impl Cluster {
                         self.send_datagram(host, to, &bytes);
                     }
                 }
-                RawOp::Finished => ending = ending.or(Some(Ending::Left { confirmed: false })),
+                RawOp::Finished => ending = ending.or(Some(ProcessEnd::Left { confirmed: false })),
                 op @ (RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. }) => {
                     if let RawOp::Write { conn, bytes } = &op {
                         let length = bytes.len().min(LENGTH_PREFIX);
@@ -186,7 +187,7 @@ impl Cluster {
         incarnation: Incarnation,
         local: Time,
         event: AppEvent,
-    ) -> Option<Ending> {
+    ) -> Option<ProcessEnd> {
         if self.offer_to_map(incarnation, &event) {
             return None;
         }
@@ -223,10 +224,10 @@ impl Cluster {
             AppEvent::Blocked { op, by, .. } => EventKind::Blocked(op.map(message_of), by),
             AppEvent::Suspected(s) => EventKind::SuspectNotified(s.member),
             AppEvent::Rejoining { reason } => EventKind::Rejoining(reason),
-            AppEvent::Disconnected { confirmed } => return Some(Ending::Left { confirmed }),
+            AppEvent::Disconnected { confirmed } => return Some(ProcessEnd::Left { confirmed }),
             AppEvent::ConnectFailed { reason } => {
                 self.record(Some(incarnation), EventKind::ConnectFailed(reason));
-                return Some(Ending::Failed);
+                return Some(ProcessEnd::Failed);
             }
             AppEvent::StateRequested { request, by } => {
                 self.state_requested(incarnation, request, by);

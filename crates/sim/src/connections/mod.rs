@@ -30,7 +30,7 @@ pub struct Kernel {
     /// Timeout of a connection attempt.
     pub connect_timeout: Duration,
     /// How long unacknowledged data is retransmitted before the connection is aborted.
-    pub give_up: Duration,
+    pub retransmit_timeout: Duration,
     /// Minimum delay between a heal and the first successful retransmission.
     pub repeat: Duration,
     /// Whether writes are split into chunks of random size.
@@ -44,7 +44,7 @@ impl Default for Kernel {
         Self {
             window: 256 * 1024,
             connect_timeout: Duration::from_secs(2),
-            give_up: Duration::from_secs(60),
+            retransmit_timeout: Duration::from_secs(60),
             repeat: Duration::from_millis(200),
             chunking: true,
             backlog: 50,
@@ -65,7 +65,7 @@ pub enum Exit {
 
 /// A scheduled connection event.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum ConnectionEvent {
     /// The connection request arrives.
     Request(u64),
     /// The opener learns that the connection is established.
@@ -108,7 +108,7 @@ pub enum Step {
 #[derive(Debug)]
 pub enum Effect {
     /// Call [`Streams::step`] at this time.
-    Plan(Time, Step),
+    Plan(Time, ConnectionEvent),
     /// Deliver this event to the process.
     Notify(Incarnation, RawEvent),
 }
@@ -239,10 +239,10 @@ impl Streams {
         self.streams.insert(id, Stream::opening((host, incarnation), conn, port, to, target));
         self.ends.insert((incarnation, conn), (id, End::Opener));
         let limit = cx.now + self.kernel.connect_timeout;
-        cx.out.push(Effect::Plan(limit, Step::Failed { stream: id, refused: false }));
+        cx.out.push(Effect::Plan(limit, ConnectionEvent::Failed { stream: id, refused: false }));
         if let Some(target) = target {
-            let at = cx.now + cx.flight(host, target);
-            cx.out.push(Effect::Plan(at, Step::Request(id)));
+            let at = cx.now + cx.segment_latency(host, target);
+            cx.out.push(Effect::Plan(at, ConnectionEvent::Request(id)));
         }
     }
 
@@ -266,17 +266,17 @@ impl Streams {
     }
 
     /// Runs a scheduled step.
-    pub fn step(&mut self, step: Step, cx: &mut Context<'_>) {
+    pub fn step(&mut self, step: ConnectionEvent, cx: &mut Context<'_>) {
         match step {
-            Step::Request(id) => self.request_arrives(id, cx),
-            Step::Established(id) => {
+            ConnectionEvent::Request(id) => self.request_arrives(id, cx),
+            ConnectionEvent::Established(id) => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if let Some((incarnation, conn)) = stream.establish() {
                     cx.out.push(Effect::Notify(incarnation, RawEvent::Connected { conn }));
                 }
                 stream.pump(id, End::Opener, &self.kernel, cx);
             }
-            Step::Failed { stream: id, refused } => {
+            ConnectionEvent::Failed { stream: id, refused } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if let Some((incarnation, conn)) = stream.fail() {
                     self.ends.remove(&(incarnation, conn));
@@ -285,20 +285,20 @@ impl Streams {
                 }
                 self.remove_if_over(id);
             }
-            Step::Arrive { stream: id, from, segment } => {
+            ConnectionEvent::Arrive { stream: id, from, segment } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 let blocked = stream.is_blocked(from, &self.powered_off, cx.net);
                 if blocked || stream.has_held(from) {
                     let since = stream.hold(from, segment, cx.now);
-                    let at = since + self.kernel.give_up;
-                    let step = Step::GiveUp { stream: id, from, stuck_since: since };
+                    let at = since + self.kernel.retransmit_timeout;
+                    let step = ConnectionEvent::GiveUp { stream: id, from, stuck_since: since };
                     cx.out.push(Effect::Plan(at, step));
                 } else {
                     self.arrive(id, from, segment, cx);
                 }
             }
-            Step::Retry { stream: id, from } => self.retry(id, from, cx),
-            Step::GiveUp { stream: id, from, stuck_since } => {
+            ConnectionEvent::Retry { stream: id, from } => self.retry(id, from, cx),
+            ConnectionEvent::GiveUp { stream: id, from, stuck_since } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if stream.stuck_since(from) == Some(stuck_since) {
                     let to_notify = stream.shut(from);
@@ -319,7 +319,7 @@ impl Streams {
         if silent {
             return;
         }
-        let reply_at = cx.now + cx.flight(target, opener);
+        let reply_at = cx.now + cx.segment_latency(target, opener);
         match self.listeners.get_mut(&stream.to) {
             Some(l) if l.waiting >= self.kernel.backlog => {}
             Some(l) => {
@@ -330,10 +330,10 @@ impl Streams {
                 self.ends.insert((l.incarnation, conn), (id, End::Acceptor));
                 let event = RawEvent::Accepted { conn, port: l.port, from };
                 cx.out.push(Effect::Notify(l.incarnation, event));
-                cx.out.push(Effect::Plan(reply_at, Step::Established(id)));
+                cx.out.push(Effect::Plan(reply_at, ConnectionEvent::Established(id)));
             }
             None => {
-                let step = Step::Failed { stream: id, refused: true };
+                let step = ConnectionEvent::Failed { stream: id, refused: true };
                 cx.out.push(Effect::Plan(reply_at, step));
             }
         }
@@ -372,7 +372,7 @@ impl Streams {
     }
 
     /// Frees kernel buffer or backlog capacity after a process has read `event`.
-    pub fn taken(&mut self, incarnation: Incarnation, event: &RawEvent, cx: &mut Context<'_>) {
+    pub fn on_read(&mut self, incarnation: Incarnation, event: &RawEvent, cx: &mut Context<'_>) {
         match event {
             RawEvent::Received { conn, bytes } => {
                 let Some(&(id, end)) = self.ends.get(&(incarnation, *conn)) else { return };
@@ -441,7 +441,7 @@ impl Streams {
                 if stream.has_held(from) {
                     let jitter = cx.rng.duration(Duration::ZERO, self.kernel.repeat);
                     let at = cx.now + self.kernel.repeat + jitter;
-                    cx.out.push(Effect::Plan(at, Step::Retry { stream: id, from }));
+                    cx.out.push(Effect::Plan(at, ConnectionEvent::Retry { stream: id, from }));
                 }
             }
         }
@@ -481,7 +481,7 @@ impl Streams {
 
 impl Context<'_> {
     /// Returns a segment's latency, including a retransmission delay if it is lost.
-    fn flight(&mut self, from: Host, to: Host) -> Duration {
+    fn segment_latency(&mut self, from: Host, to: Host) -> Duration {
         if from == to {
             return Duration::from_micros(20);
         }

@@ -1,6 +1,6 @@
 //! A single connection: its two ends, and the data in flight in each direction.
 
-use super::{Context, Effect, Incarnation, Kernel, Step};
+use super::{ConnectionEvent, Context, Effect, Incarnation, Kernel};
 use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::Time;
@@ -53,7 +53,7 @@ pub(super) enum Closing {
 
 /// The state and owning process of one end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Holder {
+enum EndState {
     /// Not accepted yet.
     Unaccepted,
     /// The connection attempt is in progress.
@@ -71,7 +71,7 @@ enum Holder {
 #[derive(Debug)]
 pub(super) struct Side {
     host: Option<Host>,
-    holder: Holder,
+    holder: EndState,
     /// Data written by the process but not yet accepted by the kernel.
     pub(super) queued: VecDeque<Bytes>,
     /// Whether a FIN follows the queued data.
@@ -88,7 +88,7 @@ pub(super) struct Side {
 }
 
 impl Side {
-    fn new(host: Option<Host>, holder: Holder) -> Self {
+    fn new(host: Option<Host>, holder: EndState) -> Self {
         Self {
             host,
             holder,
@@ -104,12 +104,12 @@ impl Side {
 
     /// Returns whether this end is still connecting.
     fn is_opening(&self) -> bool {
-        matches!(self.holder, Holder::Opening(..) | Holder::ClosedOpening)
+        matches!(self.holder, EndState::Opening(..) | EndState::ClosedOpening)
     }
 
     /// Returns whether no process holds this end.
     fn is_unheld(&self) -> bool {
-        matches!(self.holder, Holder::Gone | Holder::Unaccepted)
+        matches!(self.holder, EndState::Gone | EndState::Unaccepted)
     }
 }
 
@@ -133,8 +133,8 @@ impl Stream {
         Self {
             port,
             to,
-            opener: Side::new(Some(host), Holder::Opening(incarnation, conn)),
-            acceptor: Side::new(target, Holder::Unaccepted),
+            opener: Side::new(Some(host), EndState::Opening(incarnation, conn)),
+            acceptor: Side::new(target, EndState::Unaccepted),
         }
     }
 
@@ -169,7 +169,7 @@ impl Stream {
         conn: ConnId,
         reply_at: Time,
     ) -> SocketAddr {
-        self.acceptor.holder = Holder::Open(incarnation, conn);
+        self.acceptor.holder = EndState::Open(incarnation, conn);
         self.acceptor.last_arrival = reply_at;
         let Host(host) = self.host_of(End::Opener);
         crate::addresses::ephemeral(Host(host), conn)
@@ -177,25 +177,25 @@ impl Stream {
 
     pub(super) fn establish(&mut self) -> Option<(Incarnation, ConnId)> {
         match self.opener.holder {
-            Holder::Opening(incarnation, conn) => {
-                self.opener.holder = Holder::Open(incarnation, conn);
+            EndState::Opening(incarnation, conn) => {
+                self.opener.holder = EndState::Open(incarnation, conn);
                 Some((incarnation, conn))
             }
-            Holder::ClosedOpening => {
-                self.opener.holder = Holder::Gone;
+            EndState::ClosedOpening => {
+                self.opener.holder = EndState::Gone;
                 None
             }
-            Holder::Unaccepted | Holder::Open(..) | Holder::Gone => None,
+            EndState::Unaccepted | EndState::Open(..) | EndState::Gone => None,
         }
     }
 
     /// Fails the connection attempt. An acceptor that was already notified sees a reset on its
     /// first write.
     pub(super) fn fail(&mut self) -> Option<(Incarnation, ConnId)> {
-        match std::mem::replace(&mut self.opener.holder, Holder::Gone) {
-            Holder::Opening(incarnation, conn) => Some((incarnation, conn)),
-            Holder::ClosedOpening | Holder::Unaccepted | Holder::Gone => None,
-            open @ Holder::Open(..) => {
+        match std::mem::replace(&mut self.opener.holder, EndState::Gone) {
+            EndState::Opening(incarnation, conn) => Some((incarnation, conn)),
+            EndState::ClosedOpening | EndState::Unaccepted | EndState::Gone => None,
+            open @ EndState::Open(..) => {
                 self.opener.holder = open;
                 None
             }
@@ -205,8 +205,11 @@ impl Stream {
     /// Returns the process that holds `end`, if that end is open.
     pub(super) fn open_at(&self, end: End) -> Option<(Incarnation, ConnId)> {
         match self.at(end).holder {
-            Holder::Open(incarnation, conn) => Some((incarnation, conn)),
-            Holder::Unaccepted | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
+            EndState::Open(incarnation, conn) => Some((incarnation, conn)),
+            EndState::Unaccepted
+            | EndState::Opening(..)
+            | EndState::ClosedOpening
+            | EndState::Gone => None,
         }
     }
 
@@ -296,9 +299,9 @@ impl Stream {
             Segment::Fin | Segment::Reset => 0,
         };
         let sent = cx.net.transmission_end(a, b, length, cx.now);
-        let at = (sent + cx.flight(a, b)).max(self.at(from).last_arrival);
+        let at = (sent + cx.segment_latency(a, b)).max(self.at(from).last_arrival);
         self.side(from).last_arrival = at;
-        cx.out.push(Effect::Plan(at, Step::Arrive { stream: id, from, segment }));
+        cx.out.push(Effect::Plan(at, ConnectionEvent::Arrive { stream: id, from, segment }));
     }
 
     /// Sends a reset from `from` to the other end.
@@ -319,23 +322,23 @@ impl Stream {
         cx: &mut Context<'_>,
     ) -> Option<(Incarnation, ConnId)> {
         let held_by = match self.at(end).holder {
-            Holder::Open(incarnation, conn) => (incarnation, conn),
-            Holder::Opening(incarnation, conn) if how == Closing::Orderly => {
-                self.side(end).holder = Holder::ClosedOpening;
+            EndState::Open(incarnation, conn) => (incarnation, conn),
+            EndState::Opening(incarnation, conn) if how == Closing::Orderly => {
+                self.side(end).holder = EndState::ClosedOpening;
                 self.side(end).fin_wanted = true;
                 return Some((incarnation, conn));
             }
-            Holder::Opening(incarnation, conn) => {
-                self.side(end).holder = Holder::Gone;
+            EndState::Opening(incarnation, conn) => {
+                self.side(end).holder = EndState::Gone;
                 self.side(end).queued.clear();
                 if self.open_at(end.other()).is_some() {
                     self.send_reset(id, end, cx);
                 }
                 return Some((incarnation, conn));
             }
-            Holder::Unaccepted | Holder::ClosedOpening | Holder::Gone => return None,
+            EndState::Unaccepted | EndState::ClosedOpening | EndState::Gone => return None,
         };
-        self.side(end).holder = Holder::Gone;
+        self.side(end).holder = EndState::Gone;
         match how {
             Closing::Orderly => {
                 self.side(end).fin_wanted = true;
@@ -358,11 +361,14 @@ impl Stream {
     /// Tears down `end`. Returns the process to notify.
     pub(super) fn shut(&mut self, end: End) -> Option<(Incarnation, ConnId)> {
         let to_notify = match self.at(end).holder {
-            Holder::Open(incarnation, conn) => Some((incarnation, conn)),
-            Holder::Unaccepted | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
+            EndState::Open(incarnation, conn) => Some((incarnation, conn)),
+            EndState::Unaccepted
+            | EndState::Opening(..)
+            | EndState::ClosedOpening
+            | EndState::Gone => None,
         };
         let side = self.side(end);
-        side.holder = Holder::Gone;
+        side.holder = EndState::Gone;
         side.queued.clear();
         side.held.clear();
         side.stuck_since = None;

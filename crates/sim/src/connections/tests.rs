@@ -14,7 +14,7 @@ struct Pair {
     streams: Streams,
     net: Network,
     rng: Rng,
-    agenda: Agenda<Step>,
+    agenda: Agenda<ConnectionEvent>,
     now: Time,
     events: Vec<(Incarnation, RawEvent)>,
     /// Whether B's process has stopped reading from its kernel.
@@ -51,7 +51,7 @@ impl Pair {
                         if !(self.frozen && incarnation == PROCESS_B) {
                             let (net, rng) = (&mut self.net, &mut self.rng);
                             let mut cx = Context { now: self.now, net, rng, out: &mut out };
-                            self.streams.taken(incarnation, &event, &mut cx);
+                            self.streams.on_read(incarnation, &event, &mut cx);
                         }
                         self.events.push((incarnation, event));
                     }

@@ -74,16 +74,19 @@ impl Order {
     }
 }
 
-const AT_ONCE: Duration = Duration::from_millis(20);
-const AFTER: Duration = Duration::from_secs(10);
+const CONCURRENT_WINDOW: Duration = Duration::from_millis(20);
+const SEQUENTIAL_WINDOW: Duration = Duration::from_secs(10);
 
 /// Counts pairs of changes. Each change is paired with the next change of every kind.
 pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), u64>) {
     let changes = changes(h);
     for (i, (at, first)) in changes.iter().enumerate() {
         let mut seen = [[false; Change::ALL.len()]; 2];
-        for (then, second) in changes[i + 1..].iter().take_while(|(t, _)| t.since(*at) <= AFTER) {
-            let order = if then.since(*at) <= AT_ONCE { Order::AtOnce } else { Order::Then };
+        for (then, second) in
+            changes[i + 1..].iter().take_while(|(t, _)| t.since(*at) <= SEQUENTIAL_WINDOW)
+        {
+            let order =
+                if then.since(*at) <= CONCURRENT_WINDOW { Order::AtOnce } else { Order::Then };
             let cell = &mut seen[order as usize][*second as usize];
             if !std::mem::replace(cell, true) {
                 *counts.entry((*first, *second, order)).or_default() += 1;

@@ -114,7 +114,7 @@ fn facts_of_event(event: AppEvent) -> Vec<EventKind> {
                 d.messages.iter().map(|m| m.body.as_bytes().cloned().unwrap_or_default());
             let classify = |content: Bytes| match payload::read(&content) {
                 Some(message) => EventKind::Delivered { message, from, multicast },
-                None => EventKind::Garbled { from, why: "the content is wrong" },
+                None => EventKind::Garbled { from, why: "its content is corrupted" },
             };
             contents.map(classify).collect()
         }

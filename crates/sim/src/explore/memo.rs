@@ -37,7 +37,7 @@ struct State {
 
 /// A node's response to an input.
 #[derive(Debug)]
-pub(super) struct Step {
+pub(super) struct Transition {
     pub(super) to: StateId,
     /// The facts for the oracles.
     pub(super) facts: Vec<EventKind>,
@@ -55,7 +55,7 @@ pub(super) struct Memo {
     known: HashMap<(u64, u64), StateId>,
     inputs: Vec<Input>,
     ids: HashMap<Input, InputId>,
-    steps: HashMap<(StateId, InputId, Time), Rc<Step>>,
+    steps: HashMap<(StateId, InputId, Time), Rc<Transition>>,
     /// Cache of node instances by their current state. The newest states are kept.
     live: BTreeMap<StateId, Node>,
     /// Transitions that reached a known state by a different path.
@@ -104,7 +104,7 @@ impl Memo {
     }
 
     /// Returns the response of a node in `state` to `input` at time `now`.
-    pub(super) fn step(&mut self, state: StateId, input: InputId, now: Time) -> Rc<Step> {
+    pub(super) fn step(&mut self, state: StateId, input: InputId, now: Time) -> Rc<Transition> {
         if let Some(step) = self.steps.get(&(state, input, now)) {
             return Rc::clone(step);
         }
@@ -144,14 +144,14 @@ impl Memo {
         (self.states.len() as u64, self.steps.len() as u64)
     }
 
-    fn execute(&mut self, mut node: Node, from: StateId, input: InputId, now: Time) -> Step {
+    fn execute(&mut self, mut node: Node, from: StateId, input: InputId, now: Time) -> Transition {
         let (facts, sent) = feed(&mut node, &self.inputs[input as usize], now);
         let State { site, seen, .. } = self.states[from as usize];
         let seen = facts.iter().fold(seen, |seen, fact| seen_after(seen, fact, now));
         let to = self.state_of(site, node, Some((from, input, now)), seen);
         let packets = sent.into_iter().flat_map(|(cast, bytes)| self.packets(site, cast, &bytes));
         let packets = packets.collect();
-        Step { to, facts, packets }
+        Transition { to, facts, packets }
     }
 
     /// Expands a sent datagram into one packet per receiver.
@@ -233,7 +233,8 @@ impl Memo {
     /// Panics on a difference. Returns the number of steps compared.
     #[cfg(test)]
     pub(super) fn compare(&mut self) -> usize {
-        let mut transitions: BTreeMap<StateId, Vec<(InputId, Time, Rc<Step>)>> = BTreeMap::new();
+        let mut transitions: BTreeMap<StateId, Vec<(InputId, Time, Rc<Transition>)>> =
+            BTreeMap::new();
         for ((state, input, now), step) in &self.steps {
             transitions.entry(*state).or_default().push((*input, *now, Rc::clone(step)));
         }

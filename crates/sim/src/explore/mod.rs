@@ -20,7 +20,7 @@
 //! - Every surviving member eventually learns of a crash, in any order and at any point of the
 //!   repair.
 //! - A run ends when the surviving members have installed a view of exactly themselves, or after
-//!   [`CONVERGENCE_TIMEOUT`], which violates B2.
+//!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change (B2).
 
 mod input;
 mod memo;
@@ -46,9 +46,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns the budget that tail repair must tolerate: two losses and one crash.
+    /// Returns the budget that tail repair (agreement on the last multicasts of a departed member)
+    /// must tolerate: two losses and one crash.
     #[must_use]
-    pub fn whole() -> Self {
+    pub fn two_losses_one_crash() -> Self {
         Self { losses: 2, crashes: 1, late: 0, at_most: None }
     }
 }

@@ -27,7 +27,7 @@ pub struct Exploration {
     /// Number of states that end a run.
     pub runs: u64,
     /// Number of runs in which a member could not determine whether all members delivered the same
-    /// tail.
+    /// tail (the last multicasts of the crashed member).
     pub unknown: u64,
     /// Number of runs that violated an invariant.
     pub broken: u64,
@@ -56,16 +56,16 @@ const PROGRESS_STEPS: u64 = 1 << 14;
 
 /// The faults injected so far in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Spent {
+struct FaultsUsed {
     losses: u8,
     crashes: u8,
     late: u8,
 }
 
 /// A state on the current search path.
-struct Level {
+struct SearchFrame {
     world: World,
-    spent: Spent,
+    faults_used: FaultsUsed,
     choices: Vec<Choice>,
     /// Number of `choices` already tried.
     made: usize,
@@ -94,7 +94,7 @@ pub(super) struct Search {
     pub(super) scene: Scene,
     limits: Limits,
     seen: HashSet<u64>,
-    path: Vec<Level>,
+    path: Vec<SearchFrame>,
     verdicts: HashMap<u64, Verdict>,
     pub(super) found: Exploration,
 }
@@ -110,7 +110,7 @@ impl Search {
             found: Exploration::default(),
         };
         let world = search.scene.world.clone();
-        search.visit(world, Spent::default());
+        search.visit(world, FaultsUsed::default());
         search
     }
 
@@ -127,29 +127,29 @@ impl Search {
                 continue;
             };
             level.made += 1;
-            let spent = level.spent.after(choice, &level.world);
+            let faults_used = level.faults_used.after(choice, &level.world);
             let mut world = level.world.clone();
             world.apply(choice, &mut self.scene.memo, &mut |_, _, _| {});
             self.found.steps += 1;
-            self.visit(world, spent);
+            self.visit(world, faults_used);
             if self.found.steps.is_multiple_of(PROGRESS_STEPS) {
-                self.count();
+                self.update_stats();
                 progress(&self.found);
             }
         }
-        self.count();
+        self.update_stats();
     }
 
-    fn count(&mut self) {
+    fn update_stats(&mut self) {
         self.found.open = self.path.iter().map(|l| l.choices.len() - l.made).sum();
         self.found.outcomes = self.verdicts.len() as u64;
         (self.found.node_states, self.found.node_steps) = self.scene.memo.counts();
     }
 
     /// Visits a state. A new state is checked if it ends a run, and otherwise pushed for expansion.
-    fn visit(&mut self, world: World, spent: Spent) {
+    fn visit(&mut self, world: World, faults_used: FaultsUsed) {
         let memo = &self.scene.memo;
-        if !self.seen.insert(hash(&(world.identity(memo), spent))) {
+        if !self.seen.insert(hash(&(world.identity(memo), faults_used))) {
             return;
         }
         self.found.states += 1;
@@ -160,11 +160,11 @@ impl Search {
         let limits = &self.limits;
         let choices = world.choices(
             memo,
-            spent.losses < limits.losses,
-            spent.crashes < limits.crashes,
-            spent.late < limits.late,
+            faults_used.losses < limits.losses,
+            faults_used.crashes < limits.crashes,
+            faults_used.late < limits.late,
         );
-        self.path.push(Level { world, spent, choices, made: 0 });
+        self.path.push(SearchFrame { world, faults_used, choices, made: 0 });
     }
 
     /// Delivers the packets still in flight, then checks the run with the oracles.
@@ -194,7 +194,7 @@ impl Search {
                 "the surviving members did not install a view of exactly themselves".to_owned();
             violations.push(Violation::new("B2", text));
         }
-        let unknown = oracle::tails::is_unknown(&history);
+        let unknown = oracle::tails::any_flush_incomplete(&history);
         let sound = violations.is_empty();
         if !sound && self.found.findings.len() < MAX_FINDINGS {
             self.found.findings.push(Finding { violations, path_description });
@@ -205,29 +205,30 @@ impl Search {
     /// Replays the current search path into `history`. Returns a description of each choice.
     fn replay_path(&mut self, history: &mut History) -> Vec<String> {
         let mut world = self.scene.world.clone();
-        let mut watch = |at: Time, site: usize, value: NodeEvent| record(history, at, site, &value);
+        let mut observer =
+            |at: Time, site: usize, value: NodeEvent| record(history, at, site, &value);
         let mut path_description = Vec::new();
         for level in &self.path {
             let choice = level.choices[level.made - 1];
             path_description.push(world.describe(choice, &self.scene.memo));
-            world.apply(choice, &mut self.scene.memo, &mut watch);
+            world.apply(choice, &mut self.scene.memo, &mut observer);
         }
-        settle(&mut world, &mut self.scene, &mut watch);
+        settle(&mut world, &mut self.scene, &mut observer);
         path_description
     }
 }
 
 /// Delivers everything in flight.
-fn settle(world: &mut World, scene: &mut Scene, watch: &mut dyn FnMut(Time, usize, NodeEvent)) {
-    world.run_until(Duration::from_millis(500), &mut scene.memo, watch, |_, _| false);
+fn settle(world: &mut World, scene: &mut Scene, observer: &mut dyn FnMut(Time, usize, NodeEvent)) {
+    world.run_until(Duration::from_millis(500), &mut scene.memo, observer, |_, _| false);
 }
 
-impl Spent {
+impl FaultsUsed {
     fn after(self, choice: Choice, w: &World) -> Self {
         match choice {
             Choice::Lose(_) => Self { losses: self.losses + 1, ..self },
             Choice::Crash(_) => Self { crashes: self.crashes + 1, ..self },
-            Choice::Pass if !w.is_calm() => Self { late: self.late + 1, ..self },
+            Choice::Pass if !w.has_nothing_in_flight() => Self { late: self.late + 1, ..self },
             Choice::Pass | Choice::Deliver(_) | Choice::LearnOfCrash(_) => self,
         }
     }
@@ -246,7 +247,7 @@ fn conditions() -> Conditions {
         largest_message: 1_000,
         frag_size: 60_000,
         members: 4,
-        calm: false,
+        lossless_and_timely: false,
         loss: 0.0,
         duplication: false,
         flow_control: false,

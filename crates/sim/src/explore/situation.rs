@@ -67,18 +67,22 @@ impl Situation {
         let mut rng = Rng::new(7);
         for (i, name) in ["A", "B", "C", "D"].into_iter().enumerate() {
             scene.start(name, capabilities, &mut rng);
-            let whole = |w: &World, memo: &Memo| {
+            let all_have_full_view = |w: &World, memo: &Memo| {
                 let has = |at: usize| memo.view(w.sites[at].state).map(|v| v.members.len());
                 (0..=i).all(|at| has(at) == Some(i + 1))
             };
-            assert!(scene.run_until(Duration::from_secs(30), whole), "{name} failed to join");
+            assert!(
+                scene.run_until(Duration::from_secs(30), all_have_full_view),
+                "{name} failed to join"
+            );
         }
         // Let the remaining join traffic (acknowledgements, announcements) finish.
         scene.run_until(Duration::from_secs(3), |_, _| false);
         scene.world.packets.clear();
         #[cfg(feature = "mutants")]
         if let Some(mutant) = self.mutant {
-            (0..scene.world.sites.len()).for_each(|at| scene.give(at, Input::Mutant(mutant)));
+            (0..scene.world.sites.len())
+                .for_each(|at| scene.apply_input(at, Input::Mutant(mutant)));
         }
         let victim = match self.victim {
             Victim::Member => scene.world.sites.len() - 1,
@@ -124,15 +128,16 @@ impl Scene {
         world.start(state, memo, &mut |at, site, event| record(history, at, site, &event));
     }
 
-    fn give(&mut self, at: usize, input: Input) {
+    fn apply_input(&mut self, at: usize, input: Input) {
         let Scene { memo, world, history } = self;
-        world.give(at, input, memo, &mut |at, site, event| record(history, at, site, &event));
+        world
+            .apply_input(at, input, memo, &mut |at, site, event| record(history, at, site, &event));
     }
 
     fn run_until(&mut self, limit: Duration, done: impl Fn(&World, &Memo) -> bool) -> bool {
         let Scene { memo, world, history } = self;
-        let mut watch = |at, site, event| record(history, at, site, &event);
-        world.run_until(limit, memo, &mut watch, done)
+        let mut observer = |at, site, event| record(history, at, site, &event);
+        world.run_until(limit, memo, &mut observer, done)
     }
 
     /// Sends a multicast from node `at`.
@@ -152,6 +157,6 @@ impl Scene {
         let sent =
             Fact { at: self.world.now, incarnation: Some(sender), event: EventKind::Sent(id) };
         self.history.facts.push(sent);
-        self.give(at, Input::Send { id, oob });
+        self.apply_input(at, Input::Send { id, oob });
     }
 }

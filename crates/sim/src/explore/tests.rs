@@ -1,5 +1,6 @@
-//! Checks that tail repair passes exploration, and that the explorer detects mutants.
-//! `rgroups sim explore tail-repair` runs larger searches.
+//! Checks that tail repair (agreement on the last multicasts of a departed member) passes
+//! exploration, and that the explorer detects mutants. `rgroups sim explore tail-repair` runs
+//! larger searches.
 
 use super::search::Search;
 use super::*;
@@ -23,7 +24,7 @@ fn sound(victim: Victim, limits: &Limits) -> Exploration {
 }
 
 #[test]
-fn survivors_agree_despite_any_two_losses() {
+fn survivors_agree_despite_any_two_lost_packets() {
     for victim in [Victim::Member, Victim::Coordinator] {
         let found = sound(victim, &limits(2, 0));
         assert!(found.runs > 100, "{found:?}");
@@ -68,7 +69,7 @@ fn explorer_detects_missing_tail_repair() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn explorer_detects_decider_that_skips_reports() {
+fn explorer_detects_tail_decision_without_reports() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReportsNotAwaited;
     assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&"C11a"));
 }

@@ -2,7 +2,7 @@
 //! an explicit [`Choice`].
 
 use super::input::Input;
-use super::memo::{InputId, Memo, StateId, Step};
+use super::memo::{InputId, Memo, StateId, Transition};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History};
 use rgroups_core::{Duration, Time};
@@ -27,6 +27,7 @@ pub enum Choice {
     Pass,
 }
 
+/// One node of the explored group.
 #[derive(Clone, Debug)]
 pub(super) struct Site {
     pub(super) state: StateId,
@@ -46,11 +47,11 @@ pub(super) struct World {
 }
 
 /// An observer that is called with the time, the node index and the event.
-pub(super) type Watch<'a> = &'a mut dyn FnMut(Time, usize, NodeEvent);
+pub(super) type Observer<'a> = &'a mut dyn FnMut(Time, usize, NodeEvent);
 
 /// An event at a node.
 pub(super) enum NodeEvent {
-    Stepped(Rc<Step>),
+    Stepped(Rc<Transition>),
     Died,
 }
 
@@ -61,15 +62,21 @@ impl World {
     }
 
     /// Adds a node and connects it.
-    pub(super) fn start(&mut self, state: StateId, memo: &mut Memo, watch: Watch<'_>) {
+    pub(super) fn start(&mut self, state: StateId, memo: &mut Memo, observer: Observer<'_>) {
         self.sites.push(Site { state, alive: true, notices: Vec::new() });
-        self.give(self.sites.len() - 1, Input::Connect, memo, watch);
+        self.apply_input(self.sites.len() - 1, Input::Connect, memo, observer);
     }
 
     /// Applies an input to a node.
-    pub(super) fn give(&mut self, at: usize, input: Input, memo: &mut Memo, watch: Watch<'_>) {
+    pub(super) fn apply_input(
+        &mut self,
+        at: usize,
+        input: Input,
+        memo: &mut Memo,
+        observer: Observer<'_>,
+    ) {
         let input = memo.id(input);
-        self.step(at, input, memo, watch);
+        self.step(at, input, memo, observer);
     }
 
     /// Delivers everything in flight and advances time until `done` holds. Returns whether it holds
@@ -78,17 +85,17 @@ impl World {
         &mut self,
         limit: Duration,
         memo: &mut Memo,
-        watch: Watch<'_>,
+        observer: Observer<'_>,
         done: impl Fn(&World, &Memo) -> bool,
     ) -> bool {
         let end = self.now + limit;
         while !done(self, memo) {
             if !self.packets.is_empty() {
-                self.apply(Choice::Deliver(0), memo, watch);
+                self.apply(Choice::Deliver(0), memo, observer);
             } else if let Some(at) = self.sites.iter().position(|s| !s.notices.is_empty()) {
-                self.apply(Choice::LearnOfCrash(at as u8), memo, watch);
+                self.apply(Choice::LearnOfCrash(at as u8), memo, observer);
             } else if self.next_timer(memo).is_some_and(|at| at <= end) {
-                self.apply(Choice::Pass, memo, watch);
+                self.apply(Choice::Pass, memo, observer);
             } else {
                 return false;
             }
@@ -132,32 +139,32 @@ impl World {
         if crashes && sites(|_| true).count() > 1 {
             choices.extend(sites(|_| true).map(Choice::Crash));
         }
-        if (self.is_calm() || late) && self.next_timer(memo).is_some() {
+        if (self.has_nothing_in_flight() || late) && self.next_timer(memo).is_some() {
             choices.push(Choice::Pass);
         }
         choices
     }
 
     /// Returns whether no packet or crash notification is in flight.
-    pub(super) fn is_calm(&self) -> bool {
+    pub(super) fn has_nothing_in_flight(&self) -> bool {
         self.packets.is_empty() && self.sites.iter().all(|s| s.notices.is_empty())
     }
 
     /// Applies a choice.
-    pub(super) fn apply(&mut self, choice: Choice, memo: &mut Memo, watch: Watch<'_>) {
+    pub(super) fn apply(&mut self, choice: Choice, memo: &mut Memo, observer: Observer<'_>) {
         match choice {
             Choice::Deliver(i) => {
                 let packet = self.packets.remove(usize::from(i));
-                self.step(receiver(packet, memo), packet, memo, watch);
+                self.step(receiver(packet, memo), packet, memo, observer);
             }
             Choice::Lose(i) => {
                 self.packets.remove(usize::from(i));
             }
-            Choice::Crash(at) => self.crash(usize::from(at), memo, watch),
+            Choice::Crash(at) => self.crash(usize::from(at), memo, observer),
             Choice::LearnOfCrash(at) => {
                 let at = usize::from(at);
                 let crashed = memo.identity(self.sites[at].notices.remove(0).into());
-                self.give(at, Input::Suspect(crashed), memo, watch);
+                self.apply_input(at, Input::Suspect(crashed), memo, observer);
             }
             Choice::Pass => {
                 let Some(time) = self.next_timer(memo) else { return };
@@ -167,7 +174,7 @@ impl World {
                 let due: Vec<usize> =
                     (0..self.sites.len()).filter(|i| is_due(&self.sites[*i])).collect();
                 for at in due {
-                    self.give(at, Input::Tick, memo, watch);
+                    self.apply_input(at, Input::Tick, memo, observer);
                 }
             }
         }
@@ -175,10 +182,10 @@ impl World {
 
     /// Crashes a node, drops the packets in flight to it, and queues a notification for every
     /// surviving node.
-    pub(super) fn crash(&mut self, at: usize, memo: &Memo, watch: Watch<'_>) {
+    pub(super) fn crash(&mut self, at: usize, memo: &Memo, observer: Observer<'_>) {
         self.sites[at].alive = false;
         self.sites[at].notices.clear();
-        watch(self.now, at, NodeEvent::Died);
+        observer(self.now, at, NodeEvent::Died);
         self.packets.retain(|p| receiver(*p, memo) != at);
         for s in self.sites.iter_mut().filter(|s| s.alive) {
             s.notices.push(at as u8);
@@ -240,7 +247,7 @@ impl World {
             && living().all(|(i, _)| first.contains(memo.identity(i)))
     }
 
-    fn step(&mut self, at: usize, input: InputId, memo: &mut Memo, watch: Watch<'_>) {
+    fn step(&mut self, at: usize, input: InputId, memo: &mut Memo, observer: Observer<'_>) {
         let step = memo.step(self.sites[at].state, input, self.now);
         self.sites[at].state = step.to;
         for packet in &step.packets {
@@ -249,7 +256,7 @@ impl World {
                 self.packets.insert(index, *packet);
             }
         }
-        watch(self.now, at, NodeEvent::Stepped(step));
+        observer(self.now, at, NodeEvent::Stepped(step));
     }
 
     fn next_timer(&self, memo: &Memo) -> Option<Time> {

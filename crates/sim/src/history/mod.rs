@@ -200,7 +200,8 @@ pub enum EventKind {
     },
     /// The process was paused (`true`) or resumed.
     Frozen(bool),
-    /// The minimum delay between an input and its turn was set to this duration.
+    /// The minimum delay between an input and the turn (event-loop iteration) that processes it was
+    /// set to this duration.
     Slowed(Duration),
     /// The application's consumption rate changed, in bytes per second. `Some(0)` means stopped and
     /// `None` unlimited.

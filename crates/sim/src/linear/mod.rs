@@ -95,36 +95,36 @@ struct Search<'a, M: Model> {
     calls: &'a [&'a Call<M::Op, M::Response>],
     /// Visited positions. Maps the linearized completed operations and the state to the sets of
     /// indeterminate operations used to reach them.
-    seen: HashMap<(Done, M::State), Vec<Vec<usize>>>,
+    seen: HashMap<(Linearized, M::State), Vec<Vec<usize>>>,
     /// The indeterminate operations.
     unknown: Vec<usize>,
     /// The length and description of the longest prefix found.
     best: (usize, String),
 }
 
-/// The linearized operations: all indices below `first`, and those in `behind`.
+/// The linearized operations: all indices below `first`, and those in `beyond`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Done {
+struct Linearized {
     first: usize,
-    behind: Vec<usize>,
+    beyond: Vec<usize>,
 }
 
-impl Done {
+impl Linearized {
     fn contains(&self, i: usize) -> bool {
-        i < self.first || self.behind.binary_search(&i).is_ok()
+        i < self.first || self.beyond.binary_search(&i).is_ok()
     }
 
     fn count(&self) -> usize {
-        self.first + self.behind.len()
+        self.first + self.beyond.len()
     }
 
-    fn with(&self, i: usize) -> Done {
+    fn with(&self, i: usize) -> Linearized {
         let mut done = self.clone();
-        if let Err(at) = done.behind.binary_search(&i) {
-            done.behind.insert(at, i);
+        if let Err(at) = done.beyond.binary_search(&i) {
+            done.beyond.insert(at, i);
         }
-        let joined = done.behind.iter().zip(done.first..).take_while(|(a, b)| **a == *b).count();
-        done.behind.drain(..joined);
+        let joined = done.beyond.iter().zip(done.first..).take_while(|(a, b)| **a == *b).count();
+        done.beyond.drain(..joined);
         done.first += joined;
         done
     }
@@ -133,13 +133,15 @@ impl Done {
 impl<M: Model> Search<'_, M> {
     fn run(mut self) -> Verdict {
         let mut steps = 0;
-        let mut open = vec![(Done::default(), self.model.initial())];
+        let mut open = vec![(Linearized::default(), self.model.initial())];
         while let Some((done, state)) = open.pop() {
             let next = self.next(&done);
-            if next.iter().all(|i| self.calls[*i].ended.is_none()) && self.all_known_are_in(&done) {
+            if next.iter().all(|i| self.calls[*i].ended.is_none())
+                && self.covers_all_completed(&done)
+            {
                 return Verdict::Linearizable;
             }
-            self.note(&done, &state, &next);
+            self.record_longest_prefix(&done, &state, &next);
             // Push in reverse, so that the operation that ended first is tried first.
             for i in next.into_iter().rev() {
                 steps += 1;
@@ -160,7 +162,7 @@ impl<M: Model> Search<'_, M> {
 
     /// Records a position. Returns `false` if an earlier path reached it with a subset of the same
     /// indeterminate operations.
-    fn is_new(&mut self, done: &Done, state: &M::State) -> bool {
+    fn is_new(&mut self, done: &Linearized, state: &M::State) -> bool {
         let (used, unused): (Vec<usize>, Vec<usize>) =
             self.unknown.iter().partition(|i| done.contains(**i));
         let completed = unused.into_iter().fold(done.clone(), |all, i| all.with(i));
@@ -174,7 +176,7 @@ impl<M: Model> Search<'_, M> {
 
     /// Returns the operations that may come next, sorted by response time: those not yet linearized
     /// that began before any other such operation ended.
-    fn next(&self, done: &Done) -> Vec<usize> {
+    fn next(&self, done: &Linearized) -> Vec<usize> {
         let mut next: Vec<usize> = Vec::new();
         let mut first_end = u64::MAX;
         for i in done.first..self.calls.len() {
@@ -194,11 +196,11 @@ impl<M: Model> Search<'_, M> {
         next
     }
 
-    fn all_known_are_in(&self, done: &Done) -> bool {
+    fn covers_all_completed(&self, done: &Linearized) -> bool {
         (done.first..self.calls.len()).all(|i| done.contains(i) || self.calls[i].ended.is_none())
     }
 
-    fn note(&mut self, done: &Done, state: &M::State, next: &[usize]) {
+    fn record_longest_prefix(&mut self, done: &Linearized, state: &M::State, next: &[usize]) {
         if done.count() < self.best.0 || (done.count() == 0 && !self.best.1.is_empty()) {
             return;
         }

@@ -1,11 +1,12 @@
-//! Checks the accuracy of failure detection (A12, and the part of A14 that a history shows).
+//! Checks the accuracy of failure detection: a live, reachable member is not suspected (A12), and
+//! neither is a member that has left in an orderly way (A14).
 //!
-//! In a calm run, no live member may ever be suspected. In other runs this holds for every member
-//! that had time to respond, because a suspicion is passed on only after verification, and a
-//! response withdraws it.
+//! In a run without loss, delays or paused processes, no live member may ever be suspected. In
+//! other runs this holds for every member that had time to respond, because a suspicion is passed
+//! on only after verification, and a response withdraws it.
 
 use super::bounds::Bounds;
-use super::faults::{Faults, Kind, Span};
+use super::faults::{FaultKind, FaultSpan, Faults};
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
@@ -20,12 +21,12 @@ struct Suspicion {
     position: usize,
 }
 
-/// Checks A12.
+/// Checks that no live, reachable member is suspected (A12).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
     let unjustified = suspicions(h).filter(|s| {
-        if c.calm {
+        if c.lossless_and_timely {
             return tally::violates("A12", ever_died(h, s.of), unannounced_leave(h, s));
         }
         let Some(bounds) = &c.bounds else { return false };
@@ -82,12 +83,12 @@ fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
 fn could_respond(s: &Suspicion, suspect: Incarnation, faults: &Faults, bounds: &Bounds) -> bool {
     let period = bounds.verification - bounds.verification / 10;
     let from = Time(s.at.0.saturating_sub(period.as_nanos() as u64));
-    let affects_pair = |f: &Span| f.of == Some(suspect) || f.of == Some(s.by);
-    let hinders = |f: &Span| match f.kind {
-        Kind::Split => f.to + bounds.reconnection >= from,
-        Kind::Reset => affects_pair(f) && f.to + bounds.reconnection >= from,
-        Kind::Frozen | Kind::Slow => affects_pair(f) && f.to >= from,
-        Kind::Death => false,
+    let affects_pair = |f: &FaultSpan| f.of == Some(suspect) || f.of == Some(s.by);
+    let hinders = |f: &FaultSpan| match f.kind {
+        FaultKind::Split => f.to + bounds.reconnection >= from,
+        FaultKind::Reset => affects_pair(f) && f.to + bounds.reconnection >= from,
+        FaultKind::Frozen | FaultKind::Slow => affects_pair(f) && f.to >= from,
+        FaultKind::Death => false,
     };
     !faults.spans().iter().any(|f| f.from <= s.at && hinders(f))
 }
@@ -101,8 +102,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn found(h: &History, calm: bool) -> Vec<&'static str> {
-        names(&check(h, &Conditions { calm, ..conditions() }))
+    fn found(h: &History, lossless_and_timely: bool) -> Vec<&'static str> {
+        names(&check(h, &Conditions { lossless_and_timely, ..conditions() }))
     }
 
     fn suspected() -> Trace {

@@ -1,4 +1,4 @@
-//! Checks convergence (B).
+//! Checks convergence (invariants B1 and B2).
 //!
 //! Once all faults have ended and the group has had time to recover, the live members share one
 //! view that contains exactly them, and no protocol has work in progress.
@@ -10,7 +10,10 @@ use crate::transcript;
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeSet;
 
-/// Checks A10, A14, B1, B2, E8 and F6, as far as the run has the phases that they need.
+/// Checks the following, as far as the run has reached the phases that they need:
+/// - All live members share one view (B1), which contains no departed member (A10).
+/// - No membership change is in progress (B2), and every leave completes (A14).
+/// - No send is pending (E8 and F6).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();

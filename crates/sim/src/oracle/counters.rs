@@ -19,63 +19,63 @@ use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use std::collections::BTreeMap;
 
 /// An operation on a counter.
-struct CounterUse<'a> {
+struct CounterOperation<'a> {
     by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,
     ended: Option<(Time, &'a Result<i64, CounterFailure>)>,
 }
 
-/// Checks J1 and K5.
+/// Checks that counter operations end in time (J1), and are linearizable and available (K5).
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
-    let uses = uses(h);
-    if uses.is_empty() {
+    let operations = operations(h);
+    if operations.is_empty() {
         return Vec::new();
     }
-    let mut found = late(h, &uses);
+    let mut found = late(h, &operations);
     let reset = primary::new_chain_start(h).map(|at| (at, Limit::QuorumRestart));
-    let mut by_counter: BTreeMap<&str, Vec<&CounterUse<'_>>> = BTreeMap::new();
-    for u in &uses {
+    let mut by_counter: BTreeMap<&str, Vec<&CounterOperation<'_>>> = BTreeMap::new();
+    for u in &operations {
         by_counter.entry(&u.call.object).or_default().push(u);
     }
-    for (counter, uses) in by_counter {
+    for (counter, operations) in by_counter {
         let why = not_linearizable("K5", reset, |end| {
-            let before = uses.iter().filter(|u| u.begun < end);
+            let before = operations.iter().filter(|u| u.begun < end);
             let calls: Vec<_> = before.filter_map(|u| as_call(u, end)).collect();
             linear::check(&Counter(0), &calls)
         });
         found.extend(why.map(|why| Violation::new("K5", format!("counter {counter} {why}"))));
     }
-    found.extend(unavailable(h, members, &uses));
+    found.extend(unavailable(h, members, &operations));
     found
 }
 
-fn uses(h: &History) -> Vec<CounterUse<'_>> {
-    let mut uses = Vec::new();
+fn operations(h: &History) -> Vec<CounterOperation<'_>> {
+    let mut operations = Vec::new();
     let mut index_by_op = BTreeMap::new();
     for f in &h.facts {
         match (&f.event, f.incarnation) {
             (EventKind::ObjectOpStarted(call), Some(by))
                 if matches!(call.request, ObjectRequest::Counter(_)) =>
             {
-                index_by_op.insert(call.op, uses.len());
-                uses.push(CounterUse { by, call, begun: f.at, ended: None });
+                index_by_op.insert(call.op, operations.len());
+                operations.push(CounterOperation { by, call, begun: f.at, ended: None });
             }
             (EventKind::ObjectOpEnded(op, ObjectResult::Counted(outcome)), _) => {
                 if let Some(i) = index_by_op.get(op) {
-                    uses[*i].ended = Some((f.at, outcome));
+                    operations[*i].ended = Some((f.at, outcome));
                 }
             }
             _ => {}
         }
     }
-    uses
+    operations
 }
 
 /// Converts an operation for the linearizability checker, as it stood at `end`. Returns `None` if
 /// it certainly had no effect.
-fn as_call(u: &CounterUse<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
+fn as_call(u: &CounterOperation<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
     let ObjectRequest::Counter(action) = u.call.request else { return None };
     let op = match action {
         CounterAction::Get => CounterOp::Get,
@@ -109,9 +109,9 @@ fn had_no_effect(why: &CounterFailure) -> bool {
 }
 
 /// J1: an operation ends by its timeout, unless its process is paused.
-fn late(h: &History, uses: &[CounterUse<'_>]) -> Vec<Violation> {
+fn late(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
     let timeouts = Timeouts::of(h);
-    let late = uses.iter().filter(|u| {
+    let late = operations.iter().filter(|u| {
         timeouts.is_late("J1", u.by, (u.begun, u.ended.map(|(at, _)| at)), u.call.within)
     });
     late.map(|u| {
@@ -124,9 +124,9 @@ fn late(h: &History, uses: &[CounterUse<'_>]) -> Vec<Violation> {
 }
 
 /// K5, availability: after convergence, the operations of a member of the primary view succeed.
-fn unavailable(h: &History, members: u64, uses: &[CounterUse<'_>]) -> Vec<Violation> {
+fn unavailable(h: &History, members: u64, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
     let availability = Availability::of(h, members);
-    let refused = uses.iter().filter_map(|u| {
+    let refused = operations.iter().filter_map(|u| {
         let (_, result) = u.ended?;
         availability.violates("K5/available", u.begun, result.is_ok()).then_some((u, result))
     });

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// A synchronous send or a flush that ended with an outcome.
 struct SyncOp<'a> {
     caller: Incarnation,
-    kind: Kind,
+    kind: SyncKind,
     began: usize,
     ended: usize,
     /// The caller's view when the operation began.
@@ -22,7 +22,7 @@ struct SyncOp<'a> {
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum SyncKind {
     Send(MessageId, SyncLevel),
     Flush(OpId),
 }
@@ -66,13 +66,13 @@ impl<'a> Index<'a> {
                 EventKind::Sent(m) => drop(sent.insert(*m, at)),
                 EventKind::Resolved(m, result) => {
                     if let Some((level, _)) = sent.get(m).and_then(|_| h.message(*m).sync) {
-                        sync_op(Kind::Send(*m, level), sent.get(m).copied(), result);
+                        sync_op(SyncKind::Send(*m, level), sent.get(m).copied(), result);
                     }
                     index.returned.insert(*m, at);
                 }
                 EventKind::Flushes(op, _) => drop(index.open.insert(*op, (incarnation, at))),
                 EventKind::Flushed(op, result) => {
-                    sync_op(Kind::Flush(*op), index.open.remove(op).map(|(_, at)| at), result);
+                    sync_op(SyncKind::Flush(*op), index.open.remove(op).map(|(_, at)| at), result);
                 }
                 EventKind::Delivered { message, multicast: true, .. }
                     if h.message(*message).reliable =>
@@ -96,12 +96,12 @@ impl<'a> Index<'a> {
     fn covers(&self, h: &History, sync_op: &SyncOp<'_>, m: MessageId, member: Incarnation) -> bool {
         let sent = h.message(m);
         match sync_op.kind {
-            Kind::Send(_, SyncLevel::OnReceive) => false,
-            Kind::Send(own, _) => {
+            SyncKind::Send(_, SyncLevel::OnReceive) => false,
+            SyncKind::Send(own, _) => {
                 let same_stream = sent.to.is_none() == h.message(own).to.is_none();
                 sent.sender == sync_op.caller && m < own && same_stream && member != sync_op.caller
             }
-            Kind::Flush(_) => {
+            SyncKind::Flush(_) => {
                 let of_member =
                     sync_op.view.as_ref().is_some_and(|v| v.contains(h.id(sent.sender)));
                 let returned = self.returned.get(&m).is_some_and(|at| *at < sync_op.began);
@@ -114,8 +114,8 @@ impl<'a> Index<'a> {
 impl SyncOp<'_> {
     fn violation(&self, h: &History, invariant: &'static str, why: &str) -> Violation {
         let operation = match self.kind {
-            Kind::Send(m, _) => format!("#{}", m.0),
-            Kind::Flush(op) => format!("flush {}", op.0 as u32),
+            SyncKind::Send(m, _) => format!("#{}", m.0),
+            SyncKind::Flush(op) => format!("flush {}", op.0 as u32),
         };
         Violation::new(invariant, format!("{operation} of {}: {why}", h.name(self.caller)))
     }
@@ -128,11 +128,12 @@ impl SyncOp<'_> {
     /// messages.
     fn awaits_consumption(&self, member: Incarnation) -> bool {
         member != self.caller
-            && !matches!(self.kind, Kind::Send(_, level) if level != SyncLevel::OnDeliver)
+            && !matches!(self.kind, SyncKind::Send(_, level) if level != SyncLevel::OnDeliver)
     }
 }
 
-/// Checks H5 to H7.
+/// Checks that an acknowledgement covers all earlier messages (H5), that failures to process them
+/// are reported (H6), and that every flush ends (H7).
 pub(super) fn check(h: &History, obligations: &Obligations<'_>) -> Vec<Violation> {
     let index = Index::of(h);
     let mut found = Vec::new();
@@ -148,7 +149,7 @@ pub(super) fn check(h: &History, obligations: &Obligations<'_>) -> Vec<Violation
                 found.push(Violation::new("H7", text));
             }
         }
-        let flushes = index.sync_ops.iter().filter(|c| matches!(c.kind, Kind::Flush(_)));
+        let flushes = index.sync_ops.iter().filter(|c| matches!(c.kind, SyncKind::Flush(_)));
         tally::checked("H7", flushes.count() + index.open.len());
     }
     found
@@ -198,7 +199,7 @@ fn has_drained_queue(
     obligations: &Obligations<'_>,
     sync_op: &SyncOp<'_>,
 ) -> Option<Violation> {
-    let Kind::Flush(_) = sync_op.kind else { return None };
+    let SyncKind::Flush(_) = sync_op.kind else { return None };
     sync_op.acknowledged(h).filter(|member| sync_op.awaits_consumption(*member)).find_map(
         |member| {
             let queued =
@@ -219,10 +220,10 @@ fn has_drained_queue(
 /// unless another operation of the same kind has reported a failure of that member since, or may
 /// still do so.
 fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec<Violation> {
-    let is_flush = |c: &SyncOp<'_>| matches!(c.kind, Kind::Flush(_));
+    let is_flush = |c: &SyncOp<'_>| matches!(c.kind, SyncKind::Flush(_));
     let mut found = Vec::new();
     for (member, m, at) in index.failures.iter().filter(|(_, _, at)| *at < sync_op.ended) {
-        let own = matches!(sync_op.kind, Kind::Send(own, _) if own == *m);
+        let own = matches!(sync_op.kind, SyncKind::Send(own, _) if own == *m);
         let covered = own || index.covers(h, sync_op, *m, *member);
         let named = sync_op.acknowledged(h).any(|l| l == *member)
             || sync_op.outcome.failed.contains(&h.id(*member));
@@ -251,7 +252,7 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
         let crashed = h
             .end_of(sync_op.caller)
             .is_some_and(|end| matches!(h.facts[end].event, EventKind::Died { .. }));
-        let lost = crashed && matches!(sync_op.kind, Kind::Send(own, _) if held(own));
+        let lost = crashed && matches!(sync_op.kind, SyncKind::Send(own, _) if held(own));
         let limit = (separated(sync_op.caller, failed) || separated(*member, caller))
             .then_some(Limit::SeparatedMembers)
             .or(lost.then_some(Limit::CrashedSender));

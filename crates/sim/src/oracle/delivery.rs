@@ -1,5 +1,5 @@
-//! Checks reliable delivery (C): exactly once, in order and without gaps, between members that stay
-//! in a common view.
+//! Checks reliable delivery (invariants C1 to C10): exactly once, in order and without gaps,
+//! between members that stay in a common view.
 //!
 //! C10 requires that callbacks for the ordered messages of one sender do not overlap. Simulated
 //! applications have no callbacks and take their messages from one stream, so the oracle checks
@@ -14,8 +14,9 @@ use rgroups_core::{OpResult, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Checks C1 to C10. A message counts as never delivered only in the phase
-/// [`AtRest`](crate::history::Phase::AtRest), because it may still be in flight before then.
+/// Checks the integrity, order and completeness of all deliveries (C1 to C10). A message counts as
+/// never delivered only in the phase [`AtRest`](crate::history::Phase::AtRest), because it may
+/// still be in flight before then.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -197,7 +198,8 @@ fn from_members_only(h: &History, log: &MemberLog) -> Vec<Violation> {
         .collect()
 }
 
-/// C3: between two messages delivered in one epoch, no message sent in that epoch is missing.
+/// C3: between two messages delivered in one epoch (a period in which the sender stays in the view,
+/// with no merge), no message sent in that epoch is missing.
 fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Violation> {
     let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
     let mut found = Vec::new();

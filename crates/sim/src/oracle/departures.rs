@@ -2,7 +2,7 @@
 //! and A14).
 
 use super::bounds::Bounds;
-use super::faults::{Faults, Kind, by};
+use super::faults::{FaultKind, Faults, member_violation};
 use super::{Conditions, Limit, Violation, tally};
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
@@ -11,13 +11,14 @@ use std::collections::BTreeSet;
 /// How long FD_SOCK2 may take to close the ring after a departure, including verification.
 const RING_REPAIR: Duration = Duration::from_secs(4);
 
-/// Checks A13 and A14 if the run has time bounds.
+/// Checks that a witnessed crash does not wait for the heartbeat timeout (A13) and that leaves are
+/// confirmed (A14). Does nothing if the run has no time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let faults = Faults::of(h);
     let mut found = leaves_are_confirmed(h, &faults, bounds);
-    found.extend(suspicions_survive(h, &faults, c, bounds));
+    found.extend(witnessed_crashes_are_detected_promptly(h, &faults, c, bounds));
     found
 }
 
@@ -36,7 +37,7 @@ fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Vi
         let limit =
             (disturbed || h.views_of(incarnation).is_empty()).then_some(Limit::UnconfirmedLeave);
         if tally::violates("A14/confirmed", *confirmed, limit) {
-            found.push(by(
+            found.push(member_violation(
                 h,
                 "A14",
                 incarnation,
@@ -49,7 +50,7 @@ fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Vi
 
 /// A13: once a member has seen the connection to a killed process close, the group does not wait
 /// for that process to miss its heartbeats.
-fn suspicions_survive(
+fn witnessed_crashes_are_detected_promptly(
     h: &History,
     faults: &Faults,
     c: &Conditions,
@@ -81,7 +82,7 @@ fn suspicions_survive(
                 let since = before(f.at, bounds.merge());
                 let mut spans = faults.spans().iter();
                 let disturbed = spans
-                    .any(|s| s.kind != Kind::Death && s.from <= f.at && s.to >= since)
+                    .any(|s| s.kind != FaultKind::Death && s.from <= f.at && s.to >= since)
                     || last_power_off.is_some_and(|at| at >= since)
                     || !prompt && f.at.since(last_departure) < RING_REPAIR;
                 let limit = match (c.loss > 0.0, disturbed) {
@@ -93,7 +94,7 @@ fn suspicions_survive(
                     let name = h.name_of(*member);
                     let text =
                         format!("needed the heartbeat timeout for the witnessed crash of {name}");
-                    found.push(by(h, "A13", incarnation, &text));
+                    found.push(member_violation(h, "A13", incarnation, &text));
                 }
             }
             _ => {}

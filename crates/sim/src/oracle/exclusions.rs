@@ -43,7 +43,7 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<
 /// for senders that have excluded it.
 ///
 /// These bytes count until the member is back in the sender's view and has purged some of them.
-pub(super) fn unstable(h: &History) -> BTreeMap<usize, u64> {
+pub(super) fn retained_while_excluded(h: &History) -> BTreeMap<usize, u64> {
     let mut views: BTreeMap<Uuid, &View> = BTreeMap::new();
     let mut purged_at_exclusion: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     let mut samples = BTreeMap::new();

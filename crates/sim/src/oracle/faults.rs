@@ -11,22 +11,22 @@ use std::ops::Range;
 
 /// The period in which a fault was active. An instantaneous fault has `from == to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct FaultSpan {
     pub(crate) from: Time,
     pub(crate) to: Time,
     /// The affected incarnation, or `None` for a network fault.
     pub(crate) of: Option<Incarnation>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FaultKind,
 }
 
-/// Kinds of [`Span`].
+/// Kinds of [`FaultSpan`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FaultKind {
     /// The process was killed.
     Death,
     /// The process was paused.
     Frozen,
-    /// The turns of the process were delayed.
+    /// The turns (event-loop iterations) of the process were delayed.
     Slow,
     /// The connections of the process were reset.
     Reset,
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
 /// All faults of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
-    spans: Vec<Span>,
+    spans: Vec<FaultSpan>,
 }
 
 impl Faults {
@@ -46,26 +46,27 @@ impl Faults {
         let mut faults = Self::default();
         for f in &h.facts {
             let (kind, begins) = match &f.event {
-                EventKind::Died { .. } => (Kind::Death, true),
-                EventKind::Frozen(on) => (Kind::Frozen, *on),
-                EventKind::Slowed(by) => (Kind::Slow, !by.is_zero()),
-                EventKind::Split(cut) => (Kind::Split, !cut.is_empty()),
-                EventKind::Network(_) if f.incarnation.is_some() => (Kind::Reset, true),
+                EventKind::Died { .. } => (FaultKind::Death, true),
+                EventKind::Frozen(on) => (FaultKind::Frozen, *on),
+                EventKind::Slowed(by) => (FaultKind::Slow, !by.is_zero()),
+                EventKind::Split(cut) => (FaultKind::Split, !cut.is_empty()),
+                EventKind::Network(_) if f.incarnation.is_some() => (FaultKind::Reset, true),
                 _ => continue,
             };
             match kind {
                 // A crash ends any pause or slowdown of the process.
-                Kind::Death => {
-                    faults.end(f.incarnation, Kind::Frozen, f.at);
-                    faults.end(f.incarnation, Kind::Slow, f.at);
+                FaultKind::Death => {
+                    faults.end(f.incarnation, FaultKind::Frozen, f.at);
+                    faults.end(f.incarnation, FaultKind::Slow, f.at);
                     faults.add_instant(f.at, f.incarnation, kind);
                 }
-                Kind::Reset => faults.add_instant(f.at, f.incarnation, kind),
-                Kind::Frozen | Kind::Slow | Kind::Split => {
+                FaultKind::Reset => faults.add_instant(f.at, f.incarnation, kind),
+                FaultKind::Frozen | FaultKind::Slow | FaultKind::Split => {
                     // A change of the partition counts as a new fault.
                     faults.end(f.incarnation, kind, f.at);
                     if begins {
-                        let span = Span { from: f.at, to: Time(u64::MAX), of: f.incarnation, kind };
+                        let span =
+                            FaultSpan { from: f.at, to: Time(u64::MAX), of: f.incarnation, kind };
                         faults.spans.push(span);
                     }
                 }
@@ -74,19 +75,19 @@ impl Faults {
         faults
     }
 
-    fn add_instant(&mut self, at: Time, of: Option<Incarnation>, kind: Kind) {
-        self.spans.push(Span { from: at, to: at, of, kind });
+    fn add_instant(&mut self, at: Time, of: Option<Incarnation>, kind: FaultKind) {
+        self.spans.push(FaultSpan { from: at, to: at, of, kind });
     }
 
-    fn end(&mut self, of: Option<Incarnation>, kind: Kind, at: Time) {
-        let open = |s: &&mut Span| s.of == of && s.kind == kind && s.to == Time(u64::MAX);
+    fn end(&mut self, of: Option<Incarnation>, kind: FaultKind, at: Time) {
+        let open = |s: &&mut FaultSpan| s.of == of && s.kind == kind && s.to == Time(u64::MAX);
         if let Some(span) = self.spans.iter_mut().find(open) {
             span.to = at;
         }
     }
 
     /// Returns all faults, ordered by start time.
-    pub(crate) fn spans(&self) -> &[Span] {
+    pub(crate) fn spans(&self) -> &[FaultSpan] {
         &self.spans
     }
 
@@ -135,7 +136,7 @@ impl Faults {
     ) -> Time {
         let turn = imprecision(within) + slowest(h, of) * 2;
         let mut limit = began + within + turn;
-        for s in self.spans.iter().filter(|s| s.kind == Kind::Frozen && s.of == Some(of)) {
+        for s in self.spans.iter().filter(|s| s.kind == FaultKind::Frozen && s.of == Some(of)) {
             // An operation that is submitted during a pause begins when the process resumes.
             if s.from <= began + slowest(h, of) && s.to >= began {
                 limit = limit.max(s.to + within + turn);
@@ -189,12 +190,12 @@ pub(crate) fn position_after(h: &History, at: Time) -> usize {
 }
 
 /// Returns whether the run lasted at least until `at`.
-pub(crate) fn is_within(h: &History, at: Time) -> bool {
+pub(crate) fn run_lasted_until(h: &History, at: Time) -> bool {
     h.facts.last().is_some_and(|f| f.at >= at)
 }
 
 /// Creates a violation whose text starts with the name of `member`.
-pub(crate) fn by(
+pub(crate) fn member_violation(
     h: &History,
     invariant: &'static str,
     member: Incarnation,

@@ -41,9 +41,10 @@ limits! {
     CrashDuringLeave = "coordinator-crash-during-a-leave",
     /// The network dropped the announcement of a crash.
     LostSuspicion = "lost-suspicion",
-    /// A survivor raised `FlushIncomplete`.
+    /// A survivor raised `FlushIncomplete`: it may lack the last multicasts of a departed member.
     UnknownTail = "unknown-tail",
-    /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.
+    /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail (the last multicasts of
+    /// a departed member).
     NoTailRepair = "no-tail-repair-with-nakack4",
     /// The end of a sequencer's stream was lost, and an event reported the loss.
     LostSequencerTail = "lost-sequencer-tail",

@@ -1,13 +1,14 @@
-//! Checks locks (K1 to K4).
+//! Checks locks (invariants K1 to K4).
 //!
 //! The checks apply to stacks with PRIMARY, whose primary views form one chain. If a quorum of
-//! restarted processes begins a new chain, K1 and K2 hold within each chain.
+//! restarted processes begins a new chain, mutual exclusion (K1) and increasing fencing tokens (K2)
+//! hold within each chain.
 //!
 //! A member holds a lock from the grant until it releases the lock, is notified of its loss, or
 //! ends. A process that was paused or slow meanwhile holds the lock only until its lease on the
 //! last primary view expires, although it learns of that later.
 
-use super::faults::{Faults, Kind, Span, slowest};
+use super::faults::{FaultKind, FaultSpan, Faults, slowest};
 use super::objects::{Availability, Timeouts};
 use super::primary::Chains;
 use super::{Limit, Violation, tally};
@@ -22,7 +23,7 @@ const DRIFT_TOLERANCE: Duration = Duration::from_millis(100);
 const FOREVER: Time = Time(u64::MAX);
 
 /// An attempt to acquire a lock.
-struct Wait<'a> {
+struct Attempt<'a> {
     by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,
@@ -30,7 +31,7 @@ struct Wait<'a> {
     /// The time until which the lock was held, if it was acquired.
     held_until: Time,
     /// The time at which the holder's lease expired, if that happened while the lock was held.
-    trusted_until: Time,
+    lease_end: Time,
     /// Whether the process was paused or slow when the lease expired.
     paused: bool,
 }
@@ -40,24 +41,25 @@ struct Hold<'a> {
     from: Time,
     token: u64,
     chain: Option<usize>,
-    wait: &'a Wait<'a>,
+    attempt: &'a Attempt<'a>,
 }
 
-/// Checks K1 to K4.
+/// Checks mutual exclusion (K1), increasing fencing tokens (K2), availability at rest (K3) and
+/// timeouts (K4).
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
-    let waits = waits(h);
-    if waits.is_empty() {
+    let attempts = attempts(h);
+    if attempts.is_empty() {
         return Vec::new();
     }
-    let mut found = late(h, &waits);
+    let mut found = late(h, &attempts);
     let chains = Chains::of(h);
     let mut holds: BTreeMap<&str, Vec<Hold<'_>>> = BTreeMap::new();
-    for wait in &waits {
-        if let Some((from, Ok(token))) = wait.ended {
-            found.extend(outlives_lease(h, wait));
-            let hold = Hold { from, token: *token, chain: chains.at(wait.by, from), wait };
-            holds.entry(&wait.call.object).or_default().push(hold);
+    for attempt in &attempts {
+        if let Some((from, Ok(token))) = attempt.ended {
+            found.extend(outlives_lease(h, attempt));
+            let hold = Hold { from, token: *token, chain: chains.at(attempt.by, from), attempt };
+            holds.entry(&attempt.call.object).or_default().push(hold);
         }
     }
     for (lock, holds) in &mut holds {
@@ -74,100 +76,97 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
             }
         }
     }
-    found.extend(unavailable(h, members, &waits));
+    found.extend(unavailable(h, members, &attempts));
     found
 }
 
-fn waits(h: &History) -> Vec<Wait<'_>> {
-    let mut waits: Vec<Wait<'_>> = Vec::new();
+fn attempts(h: &History) -> Vec<Attempt<'_>> {
+    let mut attempts: Vec<Attempt<'_>> = Vec::new();
     let mut index_by_op = BTreeMap::new();
-    let mut trusted: BTreeMap<Incarnation, Time> = BTreeMap::new();
+    let mut lease_ends: BTreeMap<Incarnation, Time> = BTreeMap::new();
     for f in &h.facts {
         let Some(by) = f.incarnation else { continue };
-        let open = |w: &&mut Wait<'_>| w.by == by && w.held_until == FOREVER;
+        let open = |w: &&mut Attempt<'_>| w.by == by && w.held_until == FOREVER;
         // Apply a lease that has expired before processing the current fact.
-        if let Some(until) = trusted.get(&by).filter(|t| **t <= f.at) {
-            let open = waits.iter_mut().filter(open);
-            open.for_each(|w| w.trusted_until = w.trusted_until.min(*until));
+        if let Some(until) = lease_ends.get(&by).filter(|t| **t <= f.at) {
+            let open = attempts.iter_mut().filter(open);
+            open.for_each(|w| w.lease_end = w.lease_end.min(*until));
         }
         match &f.event {
             EventKind::ObjectOpStarted(call)
                 if matches!(call.request, ObjectRequest::Lock { .. }) =>
             {
-                index_by_op.insert(call.op, waits.len());
-                let (held_until, trusted_until) = (Time::ZERO, FOREVER);
-                waits.push(Wait {
+                index_by_op.insert(call.op, attempts.len());
+                let (held_until, lease_end) = (Time::ZERO, FOREVER);
+                attempts.push(Attempt {
                     by,
                     call,
                     begun: f.at,
                     ended: None,
                     held_until,
-                    trusted_until,
+                    lease_end,
                     paused: false,
                 });
             }
             EventKind::ObjectOpEnded(op, ObjectResult::Locked(outcome)) => {
                 if let Some(i) = index_by_op.get(op) {
-                    waits[*i].ended = Some((f.at, outcome));
-                    waits[*i].held_until = if outcome.is_ok() { FOREVER } else { Time::ZERO };
+                    attempts[*i].ended = Some((f.at, outcome));
+                    attempts[*i].held_until = if outcome.is_ok() { FOREVER } else { Time::ZERO };
                 }
             }
             EventKind::LockReleased(op) | EventKind::LockLost(op, _) => {
                 if let Some(i) = index_by_op.get(op) {
-                    waits[*i].held_until = waits[*i].held_until.min(f.at);
+                    attempts[*i].held_until = attempts[*i].held_until.min(f.at);
                 }
             }
             EventKind::Died { .. } | EventKind::Left { .. } => {
-                waits.iter_mut().filter(open).for_each(|w| w.held_until = f.at);
+                attempts.iter_mut().filter(open).for_each(|w| w.held_until = f.at);
             }
             EventKind::Trace(Trace::Primary {
                 primary_status: PrimaryStatus::Yes, lasts, ..
             }) => {
-                let until = trusted.entry(by).or_default();
+                let until = lease_ends.entry(by).or_default();
                 *until = (*until).max(f.at + *lasts);
                 // The lease was renewed just in time, according to the member's own clock.
-                let in_time = |w: &&mut Wait<'_>| f.at.since(w.trusted_until) <= DRIFT_TOLERANCE;
-                waits
+                let in_time = |w: &&mut Attempt<'_>| f.at.since(w.lease_end) <= DRIFT_TOLERANCE;
+                attempts
                     .iter_mut()
                     .filter(open)
                     .filter(in_time)
-                    .for_each(|w| w.trusted_until = FOREVER);
+                    .for_each(|w| w.lease_end = FOREVER);
             }
             EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }) => {
-                trusted.insert(by, f.at);
+                lease_ends.insert(by, f.at);
             }
             _ => {}
         }
     }
     let faults = Faults::of(h);
-    for w in &mut waits {
+    for w in &mut attempts {
         // Covers a member that has no further facts after its lease expired.
-        let last = trusted.get(&w.by).copied().unwrap_or(FOREVER);
+        let last = lease_ends.get(&w.by).copied().unwrap_or(FOREVER);
         if w.held_until > last && w.ended.is_some() {
-            w.trusted_until = w.trusted_until.min(last);
+            w.lease_end = w.lease_end.min(last);
         }
-        let late = |s: &Span| s.from <= w.held_until && s.to >= w.trusted_until;
-        let stopped = faults
-            .spans()
-            .iter()
-            .any(|s| s.of == Some(w.by) && matches!(s.kind, Kind::Frozen | Kind::Slow) && late(s));
+        let late = |s: &FaultSpan| s.from <= w.held_until && s.to >= w.lease_end;
+        let stopped = faults.spans().iter().any(|s| {
+            s.of == Some(w.by) && matches!(s.kind, FaultKind::Frozen | FaultKind::Slow) && late(s)
+        });
         w.paused = stopped || !slowest(h, w.by).is_zero();
     }
-    waits
+    attempts
 }
 
 /// K1: a holder whose lease has expired is notified at once, whether or not another member acquires
 /// the lock.
-fn outlives_lease(h: &History, w: &Wait<'_>) -> Option<Violation> {
+fn outlives_lease(h: &History, w: &Attempt<'_>) -> Option<Violation> {
     let until = w.held_until.min(h.facts.last()?.at);
-    let notified = until.since(w.trusted_until) <= DRIFT_TOLERANCE;
+    let notified = until.since(w.lease_end) <= DRIFT_TOLERANCE;
     tally::violates("K1", notified, (w.paused && !notified).then_some(Limit::PausedProcess)).then(
         || {
             let (name, lock) = (h.name(w.by), &w.call.object);
-            let text = format!(
-                "{name} held {lock} until {until}, but its lease ended at {}",
-                w.trusted_until
-            );
+            let text =
+                format!("{name} held {lock} until {until}, but its lease ended at {}", w.lease_end);
             Violation::new("K1", text)
         },
     )
@@ -175,9 +174,9 @@ fn outlives_lease(h: &History, w: &Wait<'_>) -> Option<Violation> {
 
 /// K1: holds of one lock do not overlap.
 fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
-    let (a, b) = (before.wait, next.wait);
+    let (a, b) = (before.attempt, next.attempt);
     let exclusive = a.held_until <= next.from;
-    let unaware = !exclusive && a.paused && a.trusted_until <= next.from;
+    let unaware = !exclusive && a.paused && a.lease_end <= next.from;
     let limit = (before.chain != next.chain).then_some(Limit::QuorumRestart);
     tally::violates("K1", exclusive, limit.or(unaware.then_some(Limit::PausedProcess))).then(|| {
         let (first, second, from) = (h.name(a.by), h.name(b.by), next.from);
@@ -193,7 +192,7 @@ fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Optio
 fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
     let limit = (before.chain != next.chain).then_some(Limit::FencingTokenReset);
     tally::violates("K2", next.token > before.token, limit).then(|| {
-        let (a, b) = (h.name(before.wait.by), h.name(next.wait.by));
+        let (a, b) = (h.name(before.attempt.by), h.name(next.attempt.by));
         let (before, next) = (before.token, next.token);
         let text = format!("{b} acquired {lock} with token {next:#x} after {a} with {before:#x}");
         Violation::new("K2", text)
@@ -202,12 +201,12 @@ fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<
 
 /// K4: an attempt ends by its timeout, unless its process is paused. An attempt with a zero timeout
 /// may take ten seconds for its request.
-fn late(h: &History, waits: &[Wait<'_>]) -> Vec<Violation> {
+fn late(h: &History, attempts: &[Attempt<'_>]) -> Vec<Violation> {
     const TRY_LOCK_TIMEOUT: rgroups_core::Duration = rgroups_core::Duration::from_secs(10);
     let timeouts = Timeouts::of(h);
     let within =
-        |w: &Wait<'_>| if w.call.within.is_zero() { TRY_LOCK_TIMEOUT } else { w.call.within };
-    let late = waits
+        |w: &Attempt<'_>| if w.call.within.is_zero() { TRY_LOCK_TIMEOUT } else { w.call.within };
+    let late = attempts
         .iter()
         .filter(|w| timeouts.is_late("K4", w.by, (w.begun, w.ended.map(|(at, _)| at)), within(w)));
     late.map(|w| {
@@ -219,9 +218,9 @@ fn late(h: &History, waits: &[Wait<'_>]) -> Vec<Violation> {
 }
 
 /// K3: after convergence, a member of the primary view acquires every lock that it waits for.
-fn unavailable(h: &History, members: u64, waits: &[Wait<'_>]) -> Vec<Violation> {
+fn unavailable(h: &History, members: u64, attempts: &[Attempt<'_>]) -> Vec<Violation> {
     let availability = Availability::of(h, members);
-    let refused = waits.iter().filter_map(|w| {
+    let refused = attempts.iter().filter_map(|w| {
         let (_, result) = w.ended?;
         availability.violates("K3", w.begun, result.is_ok()).then_some((w, result))
     });
@@ -261,7 +260,7 @@ mod tests {
         push(h, by, EventKind::ObjectOpEnded(OpId(n), ObjectResult::Locked(outcome)));
     }
 
-    fn trusts(h: &mut History, by: Incarnation, lasts: u64) {
+    fn grant_lease(h: &mut History, by: Incarnation, lasts: u64) {
         let (view, lasts) = (ViewId { id: 3, creator: id(A) }, Duration::from_millis(lasts));
         push(
             h,
@@ -296,7 +295,7 @@ mod tests {
         ];
         for end in ends {
             let mut h = together();
-            trusts(&mut h, A, 8);
+            grant_lease(&mut h, A, 8);
             acquire(&mut h, A, 1, 1);
             end(&mut h);
             acquire(&mut h, B, 2, 2);
@@ -307,7 +306,7 @@ mod tests {
     #[test]
     fn unreported_lease_expiry_violates_k1() {
         let mut h = together();
-        trusts(&mut h, A, 8);
+        grant_lease(&mut h, A, 8);
         acquire(&mut h, A, 1, 1);
         (0..9).for_each(|_| push(&mut h, B, EventKind::Livelock));
         acquire(&mut h, B, 2, 2);

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 type Calls = Vec<Call<MapOp, MapResponse>>;
 
-/// Checks K6.
+/// Checks that map changes are linearizable and that all replicas are equal at rest (K6).
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
     if facts(h).next().is_none() {
@@ -47,7 +47,7 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
                     problems.push(format!("{name} failed to make change {n} after convergence"));
                 }
                 match outcome {
-                    MapEnd::Done(answer) => call.ended = Some((at.0, to_answer(answer))),
+                    MapEnd::Done(response) => call.ended = Some((at.0, to_response(response))),
                     MapEnd::NotDone => drop(calls.remove(n)),
                     MapEnd::Unknown => {}
                 }
@@ -125,11 +125,11 @@ fn op(change: &Change) -> Option<MapOp> {
 
 fn read(replica: &Replica, key: &str, at: Time) -> Call<MapOp, MapResponse> {
     let value = replica.iter().find(|(k, _)| text(k) == key).map_or(&Value::Null, |(_, v)| v);
-    Call { op: MapOp::Get(key.to_owned()), begun: at.0, ended: Some((at.0, to_answer(value))) }
+    Call { op: MapOp::Get(key.to_owned()), begun: at.0, ended: Some((at.0, to_response(value))) }
 }
 
-fn to_answer(answer: &Value) -> MapResponse {
-    MapResponse::Previous((*answer != Value::Null).then(|| text(answer).into()))
+fn to_response(response: &Value) -> MapResponse {
+    MapResponse::Previous((*response != Value::Null).then(|| text(response).into()))
 }
 
 fn text(value: &Value) -> String {

@@ -1,22 +1,24 @@
-//! Checks memory and handles (F).
+//! Checks memory and handles (invariants F1 to F5).
 //!
 //! Buffers stay below their ceilings and are empty once all messages are stable, and every handle
 //! is closed.
 //!
-//! F5 counts the handles that a driver would hold for a process: its connections and its single
-//! timer (there are no tasks). Leaks over many connects and disconnects are ruled out per
-//! incarnation: it ends without handles, and at rest it has no more than its peers require, however
-//! many peers have joined and left.
+//! The leak check (F5) counts the handles that a driver would hold for a process: its connections
+//! and its single timer (there are no tasks). Leaks over many connects and disconnects are ruled
+//! out per incarnation: it ends without handles, and at rest it has no more than its peers require,
+//! however many peers have joined and left.
 
-use super::faults::by;
+use super::faults::member_violation;
 use super::{Conditions, Limit, Violation, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use std::collections::BTreeMap;
 
-/// Checks F1 and F2 in every sample, F3 and F4 at the end of the quiet phase, and F5 both then and
-/// at the end of each process.
+/// Checks that:
+/// - Buffers are below their ceilings in every sample (F1 and F2).
+/// - At the end of the quiet phase, buffers are empty (F3) and only members have windows (F4).
+/// - No handle is leaked, both then and at the end of each process (F5).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -24,7 +26,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut last: BTreeMap<Incarnation, &[WindowGauge]> = BTreeMap::new();
     let mut assembling: BTreeMap<Incarnation, u64> = BTreeMap::new();
     let mut buffered: BTreeMap<Incarnation, u64> = BTreeMap::new();
-    let excluded = exclusions::unstable(h);
+    let excluded = exclusions::retained_while_excluded(h);
     // The bytes in each member's latest sample that it retains for senders that have excluded it.
     let mut exempt: BTreeMap<Incarnation, u64> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
@@ -63,7 +65,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if let Some(end) = end {
         for incarnation in super::convergence::alive_at(h, end) {
             if let Some(bytes) = assembling.get(&incarnation).filter(|bytes| **bytes > 0) {
-                found.push(by(
+                found.push(member_violation(
                     h,
                     "F3",
                     incarnation,
@@ -72,7 +74,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             }
             let Some(list) = last.get(&incarnation) else { continue };
             ["F3", "F4"].into_iter().for_each(|i| tally::checked(i, list.len()));
-            found.extend(empty(h, incarnation, list));
+            found.extend(windows_are_empty(h, incarnation, list));
             found.extend(only_members(h, incarnation, list, end));
         }
     }
@@ -110,9 +112,9 @@ fn multicast_ceiling(c: &Conditions) -> u64 {
 
 /// F2: the total of all buffers is bounded.
 ///
-/// The ceiling is that of F1 plus, for each peer and both pools, the credit for sent data, for
-/// received data, and for the extra amount that E7 allows in the first view of a pair or while
-/// operations wait.
+/// The ceiling is that of retained multicasts (F1) plus, for each peer and both pools, the credit
+/// for sent data, for received data, and for the extra unread data that is allowed in the first
+/// view of a pair or while operations wait (E7).
 fn all_buffers(
     h: &History,
     c: &Conditions,
@@ -163,7 +165,12 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
                     last.get(&incarnation).filter(|l| **l != (0, false))
                 {
                     let text = format!("{connections} open connections (timer set: {timer})");
-                    found.push(by(h, "F5", incarnation, &format!("left with {text}")));
+                    found.push(member_violation(
+                        h,
+                        "F5",
+                        incarnation,
+                        &format!("left with {text}"),
+                    ));
                 }
             }
             _ => {}
@@ -177,13 +184,17 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
             continue;
         };
         let text = format!("has {connections} connections, too many for {} nodes", c.members);
-        found.push(by(h, "F5", incarnation, &text));
+        found.push(member_violation(h, "F5", incarnation, &text));
     }
     found
 }
 
 /// F3: all windows are empty.
-fn empty(h: &History, incarnation: Incarnation, list: &[WindowGauge]) -> Option<Violation> {
+fn windows_are_empty(
+    h: &History,
+    incarnation: Incarnation,
+    list: &[WindowGauge],
+) -> Option<Violation> {
     let non_empty = list.iter().find(|g| g.messages > 0)?;
     let text = format!(
         "{} still holds {} messages ({:?} window of {})",

@@ -90,7 +90,7 @@ pub struct Conditions {
     pub members: u64,
     /// Whether the run is free of loss, delays and paused processes, so that no live member may be
     /// suspected.
-    pub calm: bool,
+    pub lossless_and_timely: bool,
     /// The fraction of packets that the network drops until the faults end.
     pub loss: f64,
     /// Whether the network duplicates packets.
@@ -221,7 +221,7 @@ pub(crate) mod fixtures {
             largest_message: 500,
             frag_size: 400,
             members: 3,
-            calm: true,
+            lossless_and_timely: true,
             loss: 0.0,
             duplication: false,
             flow_control: true,

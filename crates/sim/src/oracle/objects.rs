@@ -63,17 +63,17 @@ pub(super) fn not_linearizable(
     reset: Option<(Time, Limit)>,
     check: impl Fn(Time) -> Verdict,
 ) -> Option<String> {
-    let whole = check(Time(u64::MAX));
+    let full_verdict = check(Time(u64::MAX));
     let verdict = match reset {
-        Some((at, limit)) if !matches!(whole, Verdict::Linearizable) => {
+        Some((at, limit)) if !matches!(full_verdict, Verdict::Linearizable) => {
             tally::violates(invariant, false, Some(limit));
             check(at)
         }
         Some((_, limit)) => {
             tally::violates(invariant, true, Some(limit));
-            whole
+            full_verdict
         }
-        None => whole,
+        None => full_verdict,
     };
     tally::checked(invariant, 1);
     match verdict {

@@ -3,7 +3,7 @@
 //! An exclusion is preceded by a suspicion event, every affected member sees a merge, and a blocked
 //! sender learns which members it is waiting for.
 
-use super::faults::{by, is_within};
+use super::faults::{member_violation, run_lasted_until};
 use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// The maximum time for which a send queue may be blocked without an event.
 const MAX_SILENT_WAIT: Duration = Duration::from_secs(5);
 
-/// Checks N1.
+/// Checks that exclusions, merges and long waits for credit are reported (N1).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     h.all_incarnations()
@@ -54,7 +54,7 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
         })?;
         let text =
             format!("lost {} in view {} without a reported cause", h.name_of(removed), view.id.id);
-        Some(by(h, "N1", incarnation, &text))
+        Some(member_violation(h, "N1", incarnation, &text))
     })
 }
 
@@ -77,7 +77,7 @@ fn hidden_merge(h: &History, incarnation: Incarnation) -> Option<Violation> {
             h.name_of(returned),
             view.id.id
         );
-        Some(by(h, "N1", incarnation, &text))
+        Some(member_violation(h, "N1", incarnation, &text))
     })
 }
 
@@ -97,8 +97,8 @@ fn unreported_block(h: &History, incarnation: Incarnation) -> Option<Violation> 
             _ => false,
         });
         let text = || format!("has waited for credit since {} without an event", f.at);
-        (is_within(h, f.at + MAX_SILENT_WAIT) && tally::violates("N1", ends, None))
-            .then(|| by(h, "N1", incarnation, &text()))
+        (run_lasted_until(h, f.at + MAX_SILENT_WAIT) && tally::violates("N1", ends, None))
+            .then(|| member_violation(h, "N1", incarnation, &text()))
     })
 }
 

@@ -1,7 +1,8 @@
 //! Checks total order (D1).
 //!
 //! Two members deliver their common messages in the same order for as long as they install the same
-//! sequence of views. Loss and duplication are covered by C1 to C6 and by D2 (`sequencer`).
+//! sequence of views. Loss and duplication are covered by the `delivery` (C1 to C6) and `sequencer`
+//! (D2) oracles.
 
 use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -14,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 struct ViewPeriod {
     view: ViewId,
     delivered: Vec<MessageId>,
-    /// Whether the member keeps no copies for tail repair and ended the view with
-    /// `FlushIncomplete`.
+    /// Whether the member keeps no copies with which to repair a tail (the last multicasts of a
+    /// departed member), and ended the view with `FlushIncomplete`.
     unrepaired: bool,
 }
 
-/// Checks D1.
+/// Checks that each pair of members delivers its common messages in the same order (D1).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let incarnations: Vec<(Incarnation, Vec<ViewPeriod>)> =

@@ -1,4 +1,4 @@
-//! Checks primary views in stacks with PRIMARY (P).
+//! Checks primary views in stacks with PRIMARY (invariants P1 to P3).
 //!
 //! There are never two primary views at once, primary views form one chain, and at rest every
 //! member knows that its view is primary.
@@ -14,27 +14,28 @@ use rgroups_core::{PrimaryStatus, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A period in which a member trusted a view to be primary.
-struct Trust {
+/// A period in which a member trusted a view to be primary, that is, held a lease on it.
+struct Lease {
     incarnation: Incarnation,
     view: ViewId,
     from: Time,
     to: Time,
 }
 
-/// Checks P1, P2 and P3.
+/// Checks that primary views never overlap (P1), form one chain (P2), and resume after faults
+/// unless the majority was lost (P3).
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
-    let trust = trust(h);
-    let mut found = overlapping_primaries(h, &trust);
+    let leases = leases(h);
+    let mut found = overlapping_primaries(h, &leases);
     found.extend(broken_chain(h));
-    found.extend(undecided(h, members, &trust));
+    found.extend(not_primary_at_rest(h, members, &leases));
     found
 }
 
 /// Returns the periods in which members trusted their views to be primary.
-fn trust(h: &History) -> Vec<Trust> {
-    let mut all: Vec<Trust> = Vec::new();
+fn leases(h: &History) -> Vec<Lease> {
+    let mut all: Vec<Lease> = Vec::new();
     let mut open: BTreeMap<Incarnation, usize> = BTreeMap::new();
     for f in &h.facts {
         let Some(incarnation) = f.incarnation else { continue };
@@ -55,7 +56,7 @@ fn trust(h: &History) -> Vec<Trust> {
         }
         if let Some((view, to)) = lease {
             open.insert(incarnation, all.len());
-            all.push(Trust { incarnation, view, from: f.at, to });
+            all.push(Lease { incarnation, view, from: f.at, to });
         }
     }
     all
@@ -65,7 +66,7 @@ fn trust(h: &History) -> Vec<Trust> {
 /// that joins two chains continues neither.
 pub(super) struct Chains {
     by_view: BTreeMap<ViewId, usize>,
-    trust: Vec<Trust>,
+    leases: Vec<Lease>,
 }
 
 impl Chains {
@@ -80,12 +81,12 @@ impl Chains {
             let joins_chains = of_members.any(|other| Some(other) != chain);
             by_view.insert(view.id, chain.filter(|_| !joins_chains).unwrap_or(i));
         }
-        Self { by_view, trust: trust(h) }
+        Self { by_view, leases: leases(h) }
     }
 
     /// Returns the chain of the last view that this incarnation trusted to be primary, up to `at`.
     pub(super) fn at(&self, incarnation: Incarnation, at: Time) -> Option<usize> {
-        let last = self.trust.iter().rfind(|t| t.incarnation == incarnation && t.from <= at)?;
+        let last = self.leases.iter().rfind(|t| t.incarnation == incarnation && t.from <= at)?;
         self.by_view.get(&last.view).copied()
     }
 }
@@ -133,7 +134,7 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
         {
             let follows = |v: &View| v.id > view.id && v.members.iter().any(|m| view.contains(*m));
             let successor = formed.iter().position(|(_, v)| follows(v));
-            let place = successor.filter(|_| trust(h).iter().all(|t| t.view != view.id));
+            let place = successor.filter(|_| leases(h).iter().all(|t| t.view != view.id));
             formed.insert(place.unwrap_or(formed.len()), (i, view));
         }
     }
@@ -141,15 +142,15 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
 }
 
 /// P1: members never trust two different views at the same time.
-fn overlapping_primaries(h: &History, trust: &[Trust]) -> Vec<Violation> {
+fn overlapping_primaries(h: &History, leases: &[Lease]) -> Vec<Violation> {
     let chains = Chains::of(h).by_view;
     let mut found = Vec::new();
-    let mut newest: Option<&Trust> = None;
-    let mut sorted: Vec<&Trust> = trust.iter().collect();
+    let mut newest: Option<&Lease> = None;
+    let mut sorted: Vec<&Lease> = leases.iter().collect();
     sorted.sort_by_key(|t| t.from);
     // For each view, the earlier period that ends last. Only that one needs to be checked for
     // overlap.
-    let mut ends: BTreeMap<ViewId, &Trust> = BTreeMap::new();
+    let mut ends: BTreeMap<ViewId, &Lease> = BTreeMap::new();
     for t in sorted {
         if newest.is_some_and(|n| n.view != t.view) || newest.is_none() {
             let other = ends.values().filter(|e| e.view != t.view).find(|e| {
@@ -204,7 +205,7 @@ fn voters(view: &View, counts: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
 pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
     let mut since: BTreeMap<Incarnation, Time> = BTreeMap::new();
     let mut periods = Vec::new();
-    for t in trust(h).iter().filter(|_| h.primary.minority != Minority::Report) {
+    for t in leases(h).iter().filter(|_| h.primary.minority != Minority::Report) {
         let from = since.insert(t.incarnation, t.to).unwrap_or(Time::ZERO);
         periods.extend((from < t.from).then_some((t.incarnation, from, t.from)));
     }
@@ -232,7 +233,7 @@ fn broken_chain(h: &History) -> Vec<Violation> {
         // agreed.
         let installed = first_installed(h, next.id).unwrap_or(*at);
         let base = voters(before, |m| match next.contains(m) {
-            true => !h.incarnation_of(m).is_some_and(|l| has_resigned(h, l, installed)),
+            true => !h.incarnation_of(m).is_some_and(|l| has_given_up_vote(h, l, installed)),
             false => !left_before(&m, *at),
         });
         let retained = base.iter().filter(|m| next.contains(**m)).count();
@@ -265,7 +266,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     let alive = alive_at(h, rest);
     let survivors: Vec<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
     let quorum = members as usize / 2 + 1;
-    let last = trust(h).iter().filter(|t| alive.contains(&t.incarnation)).map(|t| t.view).max();
+    let last = leases(h).iter().filter(|t| alive.contains(&t.incarnation)).map(|t| t.view).max();
     let needs_quorum = last.is_none() || h.primary.policy == PrimaryPolicy::StaticQuorum;
     if needs_quorum && survivors.len() < quorum {
         return Some(Limit::LostMajority);
@@ -276,7 +277,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     views.sort_by_key(|v| v.id);
     let faults = Faults::of(h);
     // A leave lowers the majority only if the survivors learned of it.
-    let resigned = |m: Uuid| {
+    let left_visibly = |m: Uuid| {
         let Some(incarnation) = h.incarnation_of(m) else { return false };
         let (Some(leave_began), Some(end)) = (h.departure_of(incarnation), h.end_of(incarnation))
         else {
@@ -296,7 +297,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
             && last_view.is_some_and(|(_, v)| v.members.iter().any(was_notified))
             && faults.none_in(h.facts[leave_began].at, h.facts[end].at)
     };
-    let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !resigned(m)), &survivors);
+    let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !left_visibly(m)), &survivors);
     // A view that could not succeed the last primary one was never a candidate.
     let base = views.iter().find(|v| Some(v.id) == last);
     let left = |m: Uuid| h.incarnation_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
@@ -327,7 +328,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
 
 /// Returns whether the member gave up its vote before position `end`. A closing member keeps its
 /// vote until its accepted messages have arrived.
-fn has_resigned(h: &History, incarnation: Incarnation, end: usize) -> bool {
+fn has_given_up_vote(h: &History, incarnation: Incarnation, end: usize) -> bool {
     let leaving =
         |w: &EventKind| matches!(w, EventKind::Trace(Trace::Membership { state: "leaving" }));
     h.facts_of(incarnation).any(|(i, f)| i < end && leaving(&f.event))
@@ -338,7 +339,7 @@ fn has_asked_to_leave(h: &History, incarnation: Incarnation, end: usize) -> bool
 }
 
 /// P3: at rest every member trusts its view to be primary, unless the majority was lost.
-fn undecided(h: &History, members: u64, trust: &[Trust]) -> Vec<Violation> {
+fn not_primary_at_rest(h: &History, members: u64, leases: &[Lease]) -> Vec<Violation> {
     let has_primary =
         h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })));
     let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary) else { return Vec::new() };
@@ -346,7 +347,7 @@ fn undecided(h: &History, members: u64, trust: &[Trust]) -> Vec<Violation> {
     let is_present =
         |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > rest) && !h.views_of(*l).is_empty();
     let trusts =
-        |l: &Incarnation| trust.iter().any(|t| t.incarnation == *l && t.from <= at && at < t.to);
+        |l: &Incarnation| leases.iter().any(|t| t.incarnation == *l && t.from <= at && at < t.to);
     h.all_incarnations()
         .filter(|l| is_present(l) && tally::violates("P3", trusts(l), limit))
         .map(|l| {
@@ -424,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn p2_follows_the_configured_policy() {
+    fn succession_follows_the_configured_policy() {
         use PrimaryPolicy::{KeepOldest, StaticQuorum};
         for (policy, quorum, next, allowed) in [
             (StaticQuorum, 2, &[B, C][..], true),
@@ -472,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_left_do_not_count_in_p2() {
+    fn members_that_left_do_not_count_towards_majority() {
         let mut h = together();
         report_primary(&mut h, A, 3, A, 1);
         push(&mut h, A, EventKind::LeaveRequested);
@@ -483,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_left_after_agreeing_counts_in_p2() {
+    fn member_that_left_after_agreeing_keeps_its_vote() {
         let mut h = together();
         report_primary(&mut h, A, 3, A, 1);
         install(&mut h, A, 4, A, &[A, B]);
@@ -493,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_resigned_before_the_view_is_ignored_in_p2() {
+    fn member_leaving_before_the_view_has_no_vote() {
         let mut h = together();
         report_primary(&mut h, A, 3, A, 1);
         push(&mut h, B, EventKind::LeaveRequested);
@@ -504,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_member_counts_in_p2_until_it_resigns() {
+    fn closing_member_votes_until_it_starts_leaving() {
         let mut h = together();
         report_primary(&mut h, A, 3, A, 1);
         push(&mut h, B, EventKind::LeaveRequested);
@@ -524,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_exempts_p3_only_if_majority_is_lost() {
+    fn group_must_regain_primary_unless_majority_crashed() {
         for (crashed, expected) in [(&[C][..], vec!["P3"]), (&[B, C], vec![])] {
             let mut h = together();
             report_primary(&mut h, A, 3, A, 1);
@@ -535,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_view_of_other_chain_exempts_p3_only_if_eligible() {
+    fn only_a_possibly_primary_view_can_lose_the_majority() {
         let [d, e, f, g] = [3, 4, 5, 6].map(Incarnation);
         for (lost, excused) in [(&[A, B, d][..], true), (&[A, g, d], false)] {
             let mut h = together();
@@ -555,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_primary_view_binds_joining_members() {
+    fn joiners_need_majority_of_earlier_primary_view() {
         let [d, e, f] = [3, 4, 5].map(Incarnation);
         for (crashed, excused) in [(&[A, B][..], true), (&[], false)] {
             let mut h = together();
@@ -572,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_exempt_p3_only_if_no_quorum_formed() {
+    fn sole_survivor_must_be_primary_if_it_was_before() {
         for (was_primary, expected) in [(true, vec!["P3"]), (false, vec![])] {
             let mut h = together();
             let (view, lasts) = (view(3, A, &[A]).id, Duration::ZERO);

@@ -3,7 +3,7 @@
 
 use super::bounds::Bounds;
 use super::convergence::alive_at;
-use super::faults::{Faults, Kind, by, is_within, position_after};
+use super::faults::{FaultKind, Faults, member_violation, position_after, run_lasted_until};
 use super::timeliness::view_at;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -12,24 +12,25 @@ use crate::network::Host;
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeSet;
 
-/// Checks B3 and B4 if the run has time bounds.
+/// Checks that each side of a long partition converges (B3) and that the number of views is bounded
+/// (B4). Does nothing if the run has no time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let changes: Vec<&Fact> = h.facts.iter().filter(|f| is_change(&f.event)).collect();
-    let mut found = storms(h, &changes, bounds);
+    let mut found = excessive_views(h, &changes, bounds);
     let faults = Faults::of(h);
-    let mut cut: &[(Host, Host)] = &[];
+    let mut down_links: &[(Host, Host)] = &[];
     for (i, change) in changes.iter().enumerate() {
         if let EventKind::Split(links) = &change.event {
-            cut = links;
+            down_links = links;
         }
         let deadline = change.at + bounds.view_change() + bounds.merge();
         let lasts = changes.get(i + 1).is_none_or(|next| next.at > deadline);
-        let mut others = faults.spans().iter().filter(|s| s.kind != Kind::Split);
+        let mut others = faults.spans().iter().filter(|s| s.kind != FaultKind::Split);
         let other_fault = others.any(|s| s.from <= deadline && s.to > change.at);
-        if !cut.is_empty() && lasts && is_within(h, deadline) {
-            found.extend(sides(h, cut, deadline, other_fault));
+        if !down_links.is_empty() && lasts && run_lasted_until(h, deadline) {
+            found.extend(sides_converge(h, down_links, deadline, other_fault));
         }
     }
     found
@@ -48,15 +49,20 @@ fn is_change(event: &EventKind) -> bool {
 }
 
 /// B3: the members of each side of a partition share one view that contains exactly them.
-fn sides(h: &History, cut: &[(Host, Host)], at: Time, other_fault: bool) -> Vec<Violation> {
+fn sides_converge(
+    h: &History,
+    down_links: &[(Host, Host)],
+    at: Time,
+    other_fault: bool,
+) -> Vec<Violation> {
     let alive = alive_at(h, position_after(h, at));
     let reaches = |a: Incarnation, b: Incarnation| {
-        !cut.contains(&(h.incarnations[a.0].host, h.incarnations[b.0].host))
+        !down_links.contains(&(h.incarnations[a.0].host, h.incarnations[b.0].host))
     };
     let side = |a: Incarnation| -> Vec<Incarnation> {
         alive.iter().copied().filter(|b| reaches(a, *b)).collect()
     };
-    // Sides are undefined if the cut is one-way or affects only some pairs.
+    // Sides are undefined if links are down in one direction only, or between some pairs only.
     let partial = !alive.iter().all(|a| side(*a).iter().all(|b| side(*b) == side(*a)));
     let limit = partial.then_some(Limit::PartialConnectivity);
     let limit = limit.or(other_fault.then_some(Limit::DeadlinesDuringFaults));
@@ -68,12 +74,12 @@ fn sides(h: &History, cut: &[(Host, Host)], at: Time, other_fault: bool) -> Vec<
     };
     let text = format!("has not converged with its side of the partition at {at}");
     let unsettled = alive.iter().filter(|l| tally::violates("B3", is_settled(**l), limit));
-    unsettled.map(|l| by(h, "B3", *l, &text)).collect()
+    unsettled.map(|l| member_violation(h, "B3", *l, &text)).collect()
 }
 
 /// B4: a member installs at most five views, plus four per change and four per elapsed failure
 /// detection period.
-fn storms(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
+fn excessive_views(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
     let limit = |at: Time| {
         let rounds = at.since(Time::ZERO).div_duration_f64(bounds.detection) as usize;
         5 + 4 * (changes.partition_point(|f| f.at <= at) + rounds)
@@ -83,7 +89,12 @@ fn storms(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
         let (views, at) = (1..)
             .zip(times)
             .find(|(views, at)| tally::violates("B4", *views <= limit(*at), None))?;
-        Some(by(h, "B4", incarnation, &format!("installed too many views: {views} by {at}")))
+        Some(member_violation(
+            h,
+            "B4",
+            incarnation,
+            &format!("installed too many views: {views} by {at}"),
+        ))
     };
     h.all_incarnations().filter_map(storm).collect()
 }

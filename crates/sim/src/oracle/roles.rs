@@ -3,7 +3,7 @@
 
 use super::bounds::Bounds;
 use super::convergence::alive_at;
-use super::faults::{Faults, by};
+use super::faults::{Faults, member_violation};
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
@@ -12,7 +12,8 @@ use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Checks A7 if the run has time bounds, and A16 in the phases from convergence on.
+/// Checks that a coordinator has only one successor (A7) if the run has time bounds, and that there
+/// is exactly one coordinator (A16) in the phases from convergence on.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -43,24 +44,24 @@ fn single_successor(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violat
         .filter(|f| matches!(f.event, EventKind::Trace(Trace::Suspected { .. })))
         .map(|f| f.at)
         .collect();
-    let calm = |from: Time, to: Time| {
+    let is_undisturbed = |from: Time, to: Time| {
         let from = Time(from.0.saturating_sub(bounds.view_change().as_nanos() as u64));
         faults.none_in(from, to) && !suspicions.iter().any(|s| (from..=to).contains(s))
     };
     let mut found = Vec::new();
-    for same_number in by_number(h).values() {
+    for same_number in views_by_number(h).values() {
         let views: Vec<&Installed> = same_number.values().collect();
         tally::checked("A7", usize::from(views.len() == 1));
         for (i, v) in views.iter().enumerate() {
             for w in &views[i + 1..] {
-                found.extend(divergence(h, v, w, &calm));
+                found.extend(divergence(h, v, w, &is_undisturbed));
             }
         }
     }
     found
 }
 
-fn by_number(h: &History) -> BTreeMap<u64, BTreeMap<ViewId, Installed>> {
+fn views_by_number(h: &History) -> BTreeMap<u64, BTreeMap<ViewId, Installed>> {
     let mut all: BTreeMap<u64, BTreeMap<ViewId, Installed>> = BTreeMap::new();
     for incarnation in h.all_incarnations() {
         for (i, view) in h.views_of(incarnation) {
@@ -80,7 +81,7 @@ fn divergence(
     h: &History,
     v: &Installed,
     w: &Installed,
-    calm: &impl Fn(Time, Time) -> bool,
+    is_undisturbed: &impl Fn(Time, Time) -> bool,
 ) -> Option<Violation> {
     let of_both = |incarnation: &Incarnation| {
         v.view.contains(h.id(*incarnation)) && w.view.contains(h.id(*incarnation))
@@ -91,7 +92,7 @@ fn divergence(
         in_w.map(move |(q, then)| (*p, *q, *at, *then))
     });
     let (p, q, ..) = pairs.into_iter().find(|(_, _, at, then)| {
-        let disturbed = !calm(*at.min(then), *at.max(then));
+        let disturbed = !is_undisturbed(*at.min(then), *at.max(then));
         tally::violates("A7", false, disturbed.then_some(Limit::ConcurrentViews))
     })?;
     let (a, b) = (transcript::view(&v.view, h), transcript::view(&w.view, h));
@@ -110,7 +111,7 @@ fn one_coordinator(h: &History, position: usize) -> Vec<Violation> {
         if tally::violates("A16", first == acts, None) {
             let shown = transcript::view(view, h);
             let role = if acts { "acts as coordinator" } else { "does not act as coordinator" };
-            found.push(by(h, "A16", incarnation, &format!("{role} of {shown}")));
+            found.push(member_violation(h, "A16", incarnation, &format!("{role} of {shown}")));
         }
     }
     found

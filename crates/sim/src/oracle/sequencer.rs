@@ -1,13 +1,13 @@
 //! Checks that a sequencer change loses and duplicates no message (D2), and delays no send for long
 //! (D3).
 //!
-//! C1 to C6 apply to totally ordered messages too, and ensure that messages in flight arrive. D2
-//! adds two properties:
+//! The reliable delivery invariants (C1 to C6) apply to totally ordered messages too, and ensure
+//! that messages in flight arrive. D2 adds two properties:
 //! - No message is delivered twice, even if its sender was excluded and has returned.
 //! - Members that move together to a view with a new sequencer have delivered the same part of the
 //!   old sequencer's stream, regardless of which members sent the messages.
 
-use super::faults::{Faults, is_within};
+use super::faults::{Faults, run_lasted_until};
 use super::synchrony::sent_in;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
@@ -18,7 +18,7 @@ use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Checks D2 and D3.
+/// Checks every sequencer change for lost or duplicated messages (D2) and delayed sends (D3).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found: Vec<Violation> = h.all_incarnations().flat_map(|l| repeated(h, l)).collect();
@@ -154,7 +154,8 @@ fn difference(
 }
 
 /// D3: a send that overlaps a sequencer change ends within the combined bounds of a view change,
-/// tail repair and delivery. Each further fault restarts the period.
+/// tail repair (agreement on the last multicasts of a departed member) and delivery. Each further
+/// fault restarts the period.
 fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);
@@ -171,7 +172,7 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
             let deadline = faults.deadline(from, None, allowed);
             let since = Time(from.0.saturating_sub(bounds.merge().as_nanos() as u64));
             let overlaps = changes.iter().any(|t| *t >= from && *t <= deadline);
-            if !overlaps || end <= deadline || !is_within(h, deadline) {
+            if !overlaps || end <= deadline || !run_lasted_until(h, deadline) {
                 continue;
             }
             let slow_reader = slow_reads.iter().any(|(f, t)| *f <= deadline && *t >= since);
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_reader_or_paused_process_exempts_d3() {
+    fn slow_reader_or_paused_process_may_delay_a_send() {
         let stops_reading = |h: &mut History| push(h, C, EventKind::Consumes(Some(0)));
         assert!(send_ending_after(40, stops_reading).is_empty());
         let frozen = |h: &mut History| push(h, C, EventKind::Frozen(true));

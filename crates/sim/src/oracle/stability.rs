@@ -1,4 +1,5 @@
-//! Checks stability and digests (G): no message is purged while a member may still need it.
+//! Checks stability and digests (invariants G1 to G3): no message is purged while a member may
+//! still need it.
 
 use super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -8,7 +9,8 @@ use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeMap;
 
-/// Checks G1, G2 and G3.
+/// Checks that only messages that all members have are purged (G1), that the seqnos of each window
+/// are consistent (G2), and that stability never regresses (G3).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();

@@ -1,9 +1,9 @@
-//! Checks state transfer (I).
+//! Checks state transfer (invariants I1 to I3).
 //!
 //! A state request ends in time, and the state together with the later deliveries contains each
 //! multicast exactly once.
 
-use super::faults::{Faults, by};
+use super::faults::{Faults, member_violation};
 use super::{Limit, Violation, tally};
 use crate::cluster::StateEnded;
 use crate::connections::Incarnation;
@@ -22,7 +22,9 @@ struct Fetch<'a> {
     taken: Option<&'a [MessageId]>,
 }
 
-/// Checks I1 to I3. `ordered` is whether the stack has total order.
+/// Checks that state requests end in time (I1), that states match their providers' deliveries (I2),
+/// and that buffered state data fits its window (I3). `ordered` is whether the stack has total
+/// order.
 #[must_use]
 pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     let fetches = fetches(h);
@@ -78,7 +80,7 @@ fn false_report(
     };
     let duplicate = !holds && ordered && h.facts_of(incarnation).any(merge_is_held);
     tally::violates("I2", holds, duplicate.then_some(Limit::OrderedOnBothSides))
-        .then(|| by(h, "I2", incarnation, &text()))
+        .then(|| member_violation(h, "I2", incarnation, &text()))
 }
 
 /// I3: the unread bytes of a streamed state never exceed the window. The other oracles check that
@@ -86,7 +88,7 @@ fn false_report(
 fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
     let EventKind::StateUnread { bytes, window } = f.event else { return None };
     let incarnation = f.incarnation.filter(|_| tally::violates("I3", bytes <= window, None))?;
-    Some(by(
+    Some(member_violation(
         h,
         "I3",
         incarnation,
@@ -122,7 +124,7 @@ fn fetches(h: &History) -> Vec<Fetch<'_>> {
 
 impl Fetch<'_> {
     fn violation(&self, h: &History, invariant: &'static str, text: &str) -> Violation {
-        by(
+        member_violation(
             h,
             invariant,
             self.by,
@@ -152,7 +154,7 @@ impl Fetch<'_> {
 
     /// Returns the first position from `since` on at which the provider received a request and had
     /// exactly this state.
-    fn cut(&self, h: &History, since: usize) -> Option<usize> {
+    fn snapshot_position(&self, h: &History, since: usize) -> Option<usize> {
         let (provider, taken) = (self.provider(h)?, self.taken?);
         self.requests(h, provider, since).into_iter().find(|i| known(h, provider, *i) == taken)
     }
@@ -212,8 +214,8 @@ fn known(h: &History, l: Incarnation, until: usize) -> Vec<MessageId> {
 /// I2: the state equals the provider's multicasts at the time it received the request.
 fn wrong_contents(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
     let provider = fetch.provider(h).filter(|_| fetch.taken.is_some())?;
-    let holds = fetch.cut(h, fetch.began).is_some();
-    let late = !holds && fetch.cut(h, fetch.first_attempt(fetches)).is_some();
+    let holds = fetch.snapshot_position(h, fetch.began).is_some();
+    let late = !holds && fetch.snapshot_position(h, fetch.first_attempt(fetches)).is_some();
     if !tally::violates("I2", holds, late.then_some(Limit::LateStateResponse)) {
         return None;
     }
@@ -230,7 +232,7 @@ fn duplicate(h: &History, l: Incarnation) -> Option<Violation> {
             EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).reliable && !known.insert(*message) =>
             {
-                return Some(by(
+                return Some(member_violation(
                     h,
                     "I2",
                     l,
@@ -243,19 +245,24 @@ fn duplicate(h: &History, l: Incarnation) -> Option<Violation> {
     None
 }
 
-/// I2: the requester also has every multicast that the provider delivered after the cut, if both
-/// stayed in one group.
+/// I2: the requester also has every multicast that the provider delivered after taking the
+/// snapshot, if both stayed in one group.
 fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> Option<Violation> {
     let rest = h.phase(Phase::AtRest)?;
     let provider = fetch.provider(h)?;
-    let cut = fetch.cut(h, fetch.began).or_else(|| fetch.cut(h, fetch.first_attempt(fetches)))?;
+    let snapshot_position = fetch
+        .snapshot_position(h, fetch.began)
+        .or_else(|| fetch.snapshot_position(h, fetch.first_attempt(fetches)))?;
     let both = [fetch.by, provider];
     if both.iter().any(|l| h.departure_of(*l).is_some_and(|i| i < rest)) {
         return None;
     }
-    let limit = both.iter().find_map(|l| disturbance(h, *l, cut..rest));
+    let limit = both.iter().find_map(|l| disturbance(h, *l, snapshot_position..rest));
     let has: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
-    let later = h.facts_of(provider).skip_while(|(i, _)| *i < cut).take_while(|(i, _)| *i < rest);
+    let later = h
+        .facts_of(provider)
+        .skip_while(|(i, _)| *i < snapshot_position)
+        .take_while(|(i, _)| *i < rest);
     let lacking = later.filter_map(|(_, f)| match &f.event {
         EventKind::Delivered { message, multicast: true, .. } => Some(*message),
         _ => None,
@@ -272,7 +279,7 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
         });
         let sender = h.id(h.message(*m).sender);
         let reported = own().any(|(i, f)| {
-            i > cut
+            i > snapshot_position
                 && matches!(f.event, EventKind::Trace(Trace::MissingFromState { from, .. }) if from == sender)
         });
         (ordered && delivered && reported).then_some(Limit::OrderedOnBothSides)

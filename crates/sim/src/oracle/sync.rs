@@ -2,7 +2,7 @@
 //! members have the message.
 
 use super::bounds::Bounds;
-use super::faults::{Faults, is_within};
+use super::faults::{Faults, run_lasted_until};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
@@ -24,7 +24,7 @@ struct SyncSend {
 }
 
 /// A synchronous send that ended with an outcome.
-struct Ended<'a> {
+struct EndedSend<'a> {
     message: MessageId,
     sender: Incarnation,
     level: SyncLevel,
@@ -33,24 +33,26 @@ struct Ended<'a> {
     to: usize,
 }
 
-impl Ended<'_> {
+impl EndedSend<'_> {
     fn key(&self) -> (MessageId, Incarnation) {
         (self.message, self.sender)
     }
 }
 
-/// Checks H1 to H3, and H4 if the run has time bounds.
+/// Checks that synchronous sends end by their timeout (H1), and that their outcomes are accurate
+/// (H2) and list every addressee (H3). If the run has time bounds, also checks that a send ends
+/// once it has no member to wait for (H4).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
     let taken = progress(h);
     let arrived = first_deliveries(h);
     let mut found = Vec::new();
-    for wait in waits(h) {
+    for wait in sync_sends(h) {
         found.extend(in_time(h, &wait, &faults));
         let Some(bounds) = &c.bounds else { continue };
         let Some(lossless) = lossless_from(h, c) else { continue };
-        let limits = Limits { faults: &faults, bounds, lossless };
+        let limits = DeadlineInputs { faults: &faults, bounds, lossless };
         let until = arrived.get(&wait.message).copied();
         found.extend(outlives_receivers(h, &wait, &taken, until, &limits));
     }
@@ -62,7 +64,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-fn waits(h: &History) -> Vec<SyncSend> {
+fn sync_sends(h: &History) -> Vec<SyncSend> {
     let mut ends = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         if let EventKind::Resolved(m, _) = &f.event {
@@ -79,7 +81,7 @@ fn waits(h: &History) -> Vec<SyncSend> {
     begun.collect()
 }
 
-fn ended_sends(h: &History) -> Vec<Ended<'_>> {
+fn ended_sends(h: &History) -> Vec<EndedSend<'_>> {
     let mut began = BTreeMap::new();
     let mut ended_sends = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
@@ -93,7 +95,7 @@ fn ended_sends(h: &History) -> Vec<Ended<'_>> {
                     continue;
                 };
                 let (message, sender, from) = (*m, sent.sender, *from);
-                ended_sends.push(Ended { message, sender, level, outcome, from, to: i });
+                ended_sends.push(EndedSend { message, sender, level, outcome, from, to: i });
             }
             _ => {}
         }
@@ -156,8 +158,8 @@ fn in_time(h: &History, wait: &SyncSend, faults: &Faults) -> Option<Violation> {
     late.then(|| violation(h, (wait.message, wait.sender), "H1", "exceeded its timeout".into()))
 }
 
-/// The inputs to the deadline of H4.
-struct Limits<'a> {
+/// The inputs to the deadline for a send that has no member left to wait for (H4).
+struct DeadlineInputs<'a> {
     faults: &'a Faults,
     bounds: &'a Bounds,
     /// The time from which the network drops no packets.
@@ -180,7 +182,7 @@ fn outlives_receivers(
     wait: &SyncSend,
     p: &Progress,
     arrived: Option<Time>,
-    limits: &Limits<'_>,
+    limits: &DeadlineInputs<'_>,
 ) -> Option<Violation> {
     let broken = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
     let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
@@ -190,14 +192,14 @@ fn outlives_receivers(
     let leaves =
         h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
     let leaves = leaves.map(|(i, _)| i.max(wait.from));
-    let since = settled(h, wait, p, arrived).into_iter().chain(leaves).min()?;
+    let since = nothing_awaited_since(h, wait, p, arrived).into_iter().chain(leaves).min()?;
     let since = h.facts[since].at;
     // The bound is that for excluding a failed member, because that view change ends the send.
     let allowed = limits.bounds.view_change() + limits.bounds.merge_timeout + TAIL_REPAIR;
     let deadline = limits.faults.deadline(since.max(limits.lossless), None, allowed);
     let gone = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
     let ended = wait.ended.is_some_and(|i| h.facts[i].at <= deadline);
-    if !ended && (gone || !is_within(h, deadline)) || !tally::violates("H4", ended, None) {
+    if !ended && (gone || !run_lasted_until(h, deadline)) || !tally::violates("H4", ended, None) {
         return None;
     }
     broken(format!("still pending at {deadline}, with no member to wait for since {since}"))
@@ -205,7 +207,12 @@ fn outlives_receivers(
 
 /// Returns the position from which every member that the send may wait for has departed or has the
 /// message, as the level requires.
-fn settled(h: &History, wait: &SyncSend, p: &Progress, arrived: Option<Time>) -> Option<usize> {
+fn nothing_awaited_since(
+    h: &History,
+    wait: &SyncSend,
+    p: &Progress,
+    arrived: Option<Time>,
+) -> Option<usize> {
     let until = arrived.unwrap_or(Time(u64::MAX));
     let views = views_from(h, wait.sender, wait.from, Time(u64::MAX));
     let (own, sent) = (h.id(wait.sender), h.message(wait.message));
@@ -250,7 +257,7 @@ fn addressees(h: &History, message: MessageId, view: &View) -> BTreeSet<Uuid> {
 
 /// H2: every member listed as having acknowledged has the message, as the level requires. A send is
 /// complete if and only if no member is missing.
-fn acks_are_accurate(h: &History, ended_send: &Ended<'_>, p: &Progress) -> Option<Violation> {
+fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> Option<Violation> {
     let complete = ended_send.outcome.end == SyncEnd::Complete;
     if complete != ended_send.outcome.missing.is_empty() {
         let end = ended_send.outcome.end;
@@ -297,7 +304,7 @@ fn acks_are_accurate(h: &History, ended_send: &Ended<'_>, p: &Progress) -> Optio
 /// did not.
 fn lists_addressees(
     h: &History,
-    ended_send: &Ended<'_>,
+    ended_send: &EndedSend<'_>,
     arrived: Option<Time>,
 ) -> Option<Violation> {
     // The application receives the outcome just before the view that ended the send.
@@ -320,7 +327,7 @@ fn lists_addressees(
 /// the first of `views`.
 fn listing_error(
     h: &History,
-    ended_send: &Ended<'_>,
+    ended_send: &EndedSend<'_>,
     views: &[(usize, Arc<View>)],
 ) -> Option<String> {
     let ((_, first), later) = views.split_first()?;
@@ -340,7 +347,7 @@ fn listing_error(
             if listed.contains(m) { "is listed but not addressed" } else { "is not listed" };
         return Some(format!("{} {problem}", h.name_of(*m)));
     }
-    // As in H2, a member that returns through a merge counts as having left.
+    // A member that returns through a merge counts as having left.
     let stayed = |m: &Uuid, before: usize| {
         let mut known = later.iter().filter(|(i, _)| *i < before);
         first.contains(*m) && known.all(|(_, v)| v.contains(*m) && !v.reunites(own, *m))
@@ -531,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn h4_deadline_starts_after_faults_and_loss() {
+    fn sync_send_deadline_starts_after_faults_and_loss() {
         use crate::network::Host;
         let mut h = together();
         push(&mut h, A, EventKind::Split([(Host(0), Host(2))].into()));

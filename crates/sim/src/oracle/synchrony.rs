@@ -32,7 +32,7 @@ struct ViewPeriod {
     delivered: BTreeSet<MessageId>,
 }
 
-/// Checks C11b.
+/// Checks that members deliver the same multicasts between the same two views (C11b).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let periods: Vec<ViewPeriod> = h.all_incarnations().flat_map(|l| periods(h, l)).collect();
@@ -130,7 +130,8 @@ fn false_event(
     };
     let timed_out = until >= since + MIN_REPORT_WAIT;
     let follows_merge = || views.iter().any(|(i, v)| *i <= period.span.start && v.is_merge());
-    // The traces of a turn are recorded before its views, so the order comes from the traces.
+    // The traces of a turn (one event-loop iteration) are recorded before its views, so the order
+    // comes from the traces.
     let passes = |w: &EventKind| matches!(w, EventKind::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
     let is_in_turn = |f: &Fact| f.at == h.facts[period.span.start].at;
     let passed = h.facts_of(incarnation).filter(|(_, f)| passes(&f.event) && is_in_turn(f)).last();
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_event_is_accepted_only_if_deliveries_differed() {
+    fn not_synchronous_event_requires_different_deliveries() {
         for (receivers, expected) in [(&[A, B][..], &[][..]), (&[A, B, C], &["C11b"])] {
             let mut h = trio();
             let m = send(&mut h, A, None);

@@ -2,7 +2,9 @@
 //! and a joining member is admitted (A15).
 
 use super::bounds::Bounds;
-use super::faults::{Faults, Kind, Span, by, is_within, position_after};
+use super::faults::{
+    FaultKind, FaultSpan, Faults, member_violation, position_after, run_lasted_until,
+};
 use super::roles::role_at;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -12,7 +14,8 @@ use rgroups_core::{Duration, Time, Uuid, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Checks A13 and A15 if the run has time bounds.
+/// Checks that failed members are excluded in time (A13) and that joins complete in time (A15).
+/// Does nothing if the run has no time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
@@ -23,7 +26,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// The time that tail repair may add to a view change.
+/// The time that tail repair (agreement on the last multicasts of a departed member) may add to a
+/// view change.
 pub(super) const TAIL_REPAIR: Duration = Duration::from_secs(3);
 
 /// A13: a member that was killed, or paused beyond the deadline, is in no surviving member's view.
@@ -37,8 +41,8 @@ fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation>
     for span in faults.spans() {
         let Some(failed) = span.of.filter(|_| fails(span)) else { continue };
         let deadline = faults.deadline(span.from, Some(failed), allowed);
-        let resumes_in_time = span.kind == Kind::Frozen && span.to < deadline;
-        if resumes_in_time || !is_within(h, deadline) {
+        let resumes_in_time = span.kind == FaultKind::Frozen && span.to < deadline;
+        if resumes_in_time || !run_lasted_until(h, deadline) {
             continue;
         }
         for incarnation in survivors(h, span.from, deadline, failed) {
@@ -51,26 +55,26 @@ fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation>
                     h.name(failed),
                     span.from
                 );
-                found.push(by(h, "A13", incarnation, &text));
+                found.push(member_violation(h, "A13", incarnation, &text));
             }
         }
     }
     found
 }
 
-fn fails(span: &Span) -> bool {
+fn fails(span: &FaultSpan) -> bool {
     match span.kind {
-        Kind::Death | Kind::Frozen => true,
-        Kind::Slow | Kind::Reset | Kind::Split => false,
+        FaultKind::Death | FaultKind::Frozen => true,
+        FaultKind::Slow | FaultKind::Reset | FaultKind::Split => false,
     }
 }
 
 /// A15: a process installs its first view in time if a coordinator is alive and reachable.
 ///
-/// The bound is one join timeout in a calm run. Otherwise it is three, because the process may
-/// first discover a coordinator that has departed.
+/// The bound is one join timeout in a run without loss, delays or paused processes. Otherwise it is
+/// three, because the process may first discover a coordinator that has departed.
 fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<Violation> {
-    let allowed = match c.calm {
+    let allowed = match c.lossless_and_timely {
         true => bounds.joining(),
         false => bounds.joining() * 3,
     };
@@ -79,14 +83,14 @@ fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<V
         let deadline = started + allowed;
         // An earlier fault takes effect within the time of a view change.
         let since = earlier(started, bounds.view_change());
-        let joining = is_within(h, deadline) && !leaves_before(h, incarnation, deadline);
+        let joining = run_lasted_until(h, deadline) && !leaves_before(h, incarnation, deadline);
         if !joining || !has_coordinator(h, incarnation, started, deadline) {
             continue;
         }
         let limit = (!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults);
         if tally::violates("A15", view_at(h, incarnation, deadline).is_some(), limit) {
             let text = format!("started at {started} and has not installed a view by {deadline}");
-            found.push(by(h, "A15", incarnation, &text));
+            found.push(member_violation(h, "A15", incarnation, &text));
         }
     }
     found
@@ -115,7 +119,7 @@ fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let others = all.iter().any(|(_, at)| at.since(*first) > START_WINDOW && *at <= deadline);
     let left = h.all_incarnations().any(|l| leaves_before(h, l, deadline));
     let limit = (!faults.none_in(Time::ZERO, deadline)).then_some(Limit::DeadlinesDuringFaults);
-    if together.len() < 2 || others || left || !is_within(h, deadline) {
+    if together.len() < 2 || others || left || !run_lasted_until(h, deadline) {
         return Vec::new();
     }
     let expected: BTreeSet<Uuid> = together.iter().map(|(l, _)| h.id(*l)).collect();
@@ -125,7 +129,7 @@ fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
         tally::violates("A15", formed, limit)
     });
     let text = format!("shares no view at {deadline} with all members that started with it");
-    unjoined.map(|(l, _)| by(h, "A15", *l, &text)).collect()
+    unjoined.map(|(l, _)| member_violation(h, "A15", *l, &text)).collect()
 }
 
 fn earlier(at: Time, by: Duration) -> Time {

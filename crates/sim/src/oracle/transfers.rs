@@ -60,7 +60,7 @@ impl Transfers {
                             h,
                             provider,
                             state,
-                            cut(h, incarnation, provider, began..i)..i,
+                            snapshot_position(h, incarnation, provider, began..i)..i,
                         ) {
                             let sender = h.id(h.message(m).sender);
                             if let Some(at) = transfers.report(incarnation, sender, began) {
@@ -145,7 +145,7 @@ impl Transfers {
 
 /// Returns the position at which `provider` last received a state request from `requester` during a
 /// transfer.
-fn cut(
+fn snapshot_position(
     h: &History,
     requester: Incarnation,
     provider: Incarnation,
@@ -160,7 +160,7 @@ fn cut(
 }
 
 /// Returns the multicasts sent before the end of a transfer that are not in its state, and that the
-/// provider did not deliver after the cut either.
+/// provider did not deliver after taking the snapshot either.
 fn missed_by(
     h: &History,
     provider: Incarnation,
@@ -232,7 +232,8 @@ pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
     Cow::Owned(moved)
 }
 
-/// Returns the position of the last fact in the turn that contains `position`.
+/// Returns the position of the last fact in the turn (one event-loop iteration) that contains
+/// `position`.
 fn end_of_turn(h: &History, position: usize) -> usize {
     let first = &h.facts[position];
     let turn = h.facts[position..]

@@ -1,11 +1,11 @@
 //! Checks the state of the transport: one connection per pair of members (M3), and no state for
 //! foreign traffic (M4).
 
-use super::faults::by;
+use super::faults::member_violation;
 use super::{Violation, tally};
 use crate::history::{EventKind, Fact, History};
 
-/// Checks M3 and M4 in the samples taken at rest.
+/// Checks the samples taken at rest for duplicate connections (M3) and foreign addresses (M4).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     h.facts.iter().filter_map(|f| check_sample(h, f)).collect()
@@ -16,7 +16,7 @@ fn check_sample(h: &History, f: &Fact) -> Option<Violation> {
         EventKind::ConnectedTo(peers) => {
             tally::checked("M3", peers.len());
             let (_, duplicate) = peers.iter().enumerate().find(|(i, p)| peers[..*i].contains(p))?;
-            Some(by(
+            Some(member_violation(
                 h,
                 "M3",
                 f.incarnation?,
@@ -26,7 +26,7 @@ fn check_sample(h: &History, f: &Fact) -> Option<Violation> {
         EventKind::KnownPeers(peers) => {
             tally::checked("M4", peers.len());
             let foreign = peers.iter().find(|m| h.incarnation_of(**m).is_none())?;
-            Some(by(
+            Some(member_violation(
                 h,
                 "M4",
                 f.incarnation?,

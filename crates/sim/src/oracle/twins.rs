@@ -29,7 +29,8 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     let in_other = counterparts(one, other);
     let in_one: BTreeMap<MessageId, MessageId> = in_other.iter().map(|(a, b)| (*b, *a)).collect();
     let comparable = [one, other].map(comparable);
-    // The cut of a state differs between the runs, so the state covers different messages.
+    // The snapshot is taken at different points in the two runs, so the state covers different
+    // messages.
     let transfers = [one, other].map(Transfers::of);
     let wanted = |to: Incarnation, m: MessageId| {
         let counts =

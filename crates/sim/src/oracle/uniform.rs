@@ -11,7 +11,7 @@ use crate::history::{EventKind, History, MessageId};
 use rgroups_core::ViewId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks D4.
+/// Checks that a message that one member delivers is delivered by all survivors of its view (D4).
 #[must_use]
 pub fn check(h: &History) -> Option<Violation> {
     let h = &in_stack_order(h, Views::Seen);

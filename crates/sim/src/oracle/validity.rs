@@ -6,7 +6,7 @@
 
 use super::bounds::Bounds;
 use super::delivery::{MemberLog, violation};
-use super::faults::{Faults, is_within, position_after};
+use super::faults::{Faults, position_after, run_lasted_until};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
@@ -17,13 +17,13 @@ use rgroups_core::{Duration, Time, Trace, Uuid, View};
 use std::collections::BTreeMap;
 
 /// A period in which a send queue of a member waited for credit.
-pub(super) struct Wait {
+pub(super) struct CreditWait {
     of: Incarnation,
     from: Time,
     to: Time,
 }
 
-impl Wait {
+impl CreditWait {
     pub(super) fn overlaps(&self, of: Incarnation, from: Time, to: Time) -> bool {
         self.of == of && self.from <= to && self.to >= from
     }
@@ -31,14 +31,16 @@ impl Wait {
 
 /// Returns the waits for credit. Each `Unblocked` ends the member's oldest open wait, so together
 /// they last from its first blocked queue to its last unblocked one.
-pub(super) fn waits(h: &History) -> Vec<Wait> {
-    let mut waits: Vec<Wait> = Vec::new();
+pub(super) fn credit_waits(h: &History) -> Vec<CreditWait> {
+    let mut credit_waits: Vec<CreditWait> = Vec::new();
     for f in &h.facts {
         let (Some(of), EventKind::Trace(t)) = (f.incarnation, &f.event) else { continue };
         match t {
-            Trace::Blocked { .. } => waits.push(Wait { of, from: f.at, to: Time(u64::MAX) }),
+            Trace::Blocked { .. } => {
+                credit_waits.push(CreditWait { of, from: f.at, to: Time(u64::MAX) })
+            }
             Trace::Unblocked { .. } => {
-                let open = waits.iter_mut().find(|w| w.of == of && w.to == Time(u64::MAX));
+                let open = credit_waits.iter_mut().find(|w| w.of == of && w.to == Time(u64::MAX));
                 if let Some(w) = open {
                     w.to = f.at;
                 }
@@ -46,7 +48,7 @@ pub(super) fn waits(h: &History) -> Vec<Wait> {
             _ => {}
         }
     }
-    waits
+    credit_waits
 }
 
 /// A sender and its destinations; `None` for multicasts.
@@ -107,20 +109,21 @@ impl<'a> Obligations<'a> {
         }
     }
 
-    /// Checks C5 to C8, and the part of A14 that concerns messages.
+    /// Checks that accepted messages are delivered in time (C5 to C8), including those of a member
+    /// that leaves (A14).
     pub(super) fn check(&self, c: &Conditions) -> Vec<Violation> {
         let mut found = Vec::new();
         if let Some(rest) = self.h.phase(Phase::AtRest) {
-            found.extend(self.kept_until(rest));
-            found.extend(self.kept_by_leavers(rest));
+            found.extend(self.undelivered_at_rest(rest));
+            found.extend(self.lost_in_leaves(rest));
         }
         if let Some(bounds) = &c.bounds {
-            found.extend(self.kept_in_time(&Faults::of(self.h), bounds));
+            found.extend(self.late_deliveries(&Faults::of(self.h), bounds));
         }
         found
     }
 
-    fn kept_until(&self, rest: usize) -> Vec<Violation> {
+    fn undelivered_at_rest(&self, rest: usize) -> Vec<Violation> {
         let crashed = |l: Incarnation| {
             let departure = self.departures[l.0].filter(|at| *at < rest);
             departure.map(|at| matches!(self.h.facts[at].event, EventKind::Died { .. }))
@@ -129,15 +132,15 @@ impl<'a> Obligations<'a> {
         for (m, at) in self.accepted.iter().filter(|(_, at)| **at < rest) {
             let crash = match crashed(self.h.message(*m).sender) {
                 Some(true) => Some(Limit::CrashedSender),
-                // The sender left: see `kept_by_leavers`.
+                // The sender left: see `lost_in_leaves`.
                 Some(false) => continue,
                 None => None,
             };
-            let name = self.name(*m, *at);
+            let invariant = self.invariant_of(*m, *at);
             for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
                 let limit = crash.or_else(|| self.limit(*m, to, *at, rest));
-                if tally::violates(name, self.has(to, *m, rest), limit) {
-                    found.push(violation(self.h, name, to, *m, "never delivered"));
+                if tally::violates(invariant, self.has(to, *m, rest), limit) {
+                    found.push(violation(self.h, invariant, to, *m, "never delivered"));
                 }
             }
         }
@@ -146,7 +149,7 @@ impl<'a> Obligations<'a> {
 
     /// A14: the messages that a member had accepted when it closed arrive too, unless the close
     /// reports otherwise.
-    fn kept_by_leavers(&self, rest: usize) -> Vec<Violation> {
+    fn lost_in_leaves(&self, rest: usize) -> Vec<Violation> {
         let h = self.h;
         let close = |incarnation: Incarnation| {
             let leave_began = self.departures[incarnation.0].filter(|at| *at < rest)?;
@@ -201,11 +204,11 @@ impl<'a> Obligations<'a> {
     /// Checks the delivery deadline, which starts when flow control admits the message. It restarts
     /// after each fault, each wait for credit (a fragment may still be queued) and each state
     /// transfer of the receiver.
-    fn kept_in_time(&self, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+    fn late_deliveries(&self, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
         // A member that was recently paused or unreachable has a backlog.
         const RECOVERY: Duration = Duration::from_secs(1);
         let h = self.h;
-        let (waits, refusals) = (waits(h), super::primary::refusals(h));
+        let (credit_waits, refusals) = (credit_waits(h), super::primary::refusals(h));
         let time = |position: usize| h.facts.get(position).map_or(Time(u64::MAX), |f| f.at);
         let mut found = Vec::new();
         for (m, accepted) in self.accepted {
@@ -217,26 +220,29 @@ impl<'a> Obligations<'a> {
                 false => RECOVERY,
             };
             let senders = self.senders(*m, *accepted, h.facts.len());
-            let waits = waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
+            let credit_waits =
+                credit_waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
             let faults = faults.spans().iter().map(|s| (s.from, s.to + recovery));
             // A synchronous send is timed from its submission, but is accepted only in a primary
             // view.
             let outside = refusals.iter().filter(|r| r.0 == sent.sender && sent.sync.is_some());
-            let waits = waits.chain(outside.map(|r| (r.1, r.2)));
-            let delays: Vec<(Time, Time)> = waits.chain(faults).filter(|d| d.1 >= at).collect();
+            let credit_waits = credit_waits.chain(outside.map(|r| (r.1, r.2)));
+            let delays: Vec<(Time, Time)> =
+                credit_waits.chain(faults).filter(|d| d.1 >= at).collect();
             for to in self.addressees(*m, *accepted) {
                 let fetches = self.transfers.fetches_of(to).map(|f| (time(f.start), time(f.end)));
-                let deadline = restarted(at, allowed, delays.iter().copied().chain(fetches));
+                let deadline =
+                    extended_deadline(at, allowed, delays.iter().copied().chain(fetches));
                 let end = position_after(h, deadline);
                 let present = self.is_present(sent.sender, end) && self.is_present(to, end);
-                if !present || !is_within(h, deadline) {
+                if !present || !run_lasted_until(h, deadline) {
                     continue;
                 }
                 let limit = self.limit(*m, to, *accepted, end);
                 if tally::violates("C5/time", self.has(to, *m, end), limit) {
                     let text =
                         format!("sent at {at}, not delivered within {allowed:?} (by {deadline})");
-                    found.push(violation(h, self.name(*m, *accepted), to, *m, &text));
+                    found.push(violation(h, self.invariant_of(*m, *accepted), to, *m, &text));
                 }
             }
         }
@@ -329,7 +335,7 @@ impl<'a> Obligations<'a> {
     /// - C7 for the first message to its destination, if sent in the sender's first view.
     /// - C6 for the last message, whose loss no later message reveals.
     /// - C5 otherwise.
-    fn name(&self, m: MessageId, accepted: usize) -> &'static str {
+    fn invariant_of(&self, m: MessageId, accepted: usize) -> &'static str {
         let sent = self.h.message(m);
         let in_first_view = self.logs[sent.sender.0].views_before(accepted) == 1;
         match self.streams.get(&(sent.sender, sent.to.as_deref())).filter(|_| sent.ordered) {
@@ -343,7 +349,11 @@ impl<'a> Obligations<'a> {
 
 /// Returns the end of a period of length `allowed` that starts at `from` and restarts at the end of
 /// each delay that overlaps it.
-fn restarted(from: Time, allowed: Duration, delays: impl Iterator<Item = (Time, Time)>) -> Time {
+fn extended_deadline(
+    from: Time,
+    allowed: Duration,
+    delays: impl Iterator<Item = (Time, Time)>,
+) -> Time {
     let mut delays: Vec<(Time, Time)> = delays.collect();
     delays.sort_unstable();
     delays.into_iter().fold(from + allowed, |deadline, (begins, ends)| match begins <= deadline {
@@ -390,7 +400,8 @@ mod tests {
         phase(h, Phase::AtRest);
     }
 
-    /// Returns a history in which A, B and C are in their second view, so that C7 does not apply.
+    /// Returns a history in which A, B and C are in their second view, so that no message counts as
+    /// the first after a join (C7).
     fn settled() -> History {
         let mut h = trio();
         for (n, incarnation) in [(2, A), (2, B), (2, C)] {

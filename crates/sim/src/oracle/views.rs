@@ -1,4 +1,4 @@
-//! Checks the views that members install (A).
+//! Checks the views that members install (invariant group A).
 
 use super::{Violation, is_after, tally};
 use crate::connections::Incarnation;
@@ -8,7 +8,11 @@ use rgroups_core::{Trace, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Checks A1 to A6, A8, A9 and A11.
+/// Checks that:
+/// - Views have valid members (A1 and A5), increasing numbers (A2) and valid creators (A4).
+/// - Members agree on the view for each id (A3), and so do the layers of a stack (A6).
+/// - Merged views are formed from views that existed (A8).
+/// - No dead member returns (A9), and views do not change after convergence (A11).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -112,7 +116,8 @@ fn layers_agree(
         }
     }
     let mismatch = layers.iter().find(|(_, seen)| {
-        // A process that died in the middle of a turn may not have notified its application.
+        // A process that died in the middle of a turn (one event-loop iteration) may not have
+        // notified its application.
         let n = seen.len().min(app.len());
         seen[..n] != app[..n]
     });

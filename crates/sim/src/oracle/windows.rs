@@ -1,4 +1,4 @@
-//! Checks memory bounds (F) in stacks with bounded windows (NAKACK4, UNICAST4).
+//! Checks memory bounds (invariants F1 and F2) in stacks with bounded windows (NAKACK4, UNICAST4).
 //!
 //! The window capacity bounds both the unacknowledged messages and the messages that the
 //! application has not read.
@@ -15,7 +15,7 @@ const CONTROL_MESSAGES: u64 = 64;
 /// The allowance per window for membership messages, in bytes.
 const CONTROL_BYTES: u64 = 20_000;
 
-/// Checks F1 and F2 in every sample.
+/// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample.
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn excluded_receiver_is_exempt_from_f2() {
+    fn excluded_receiver_may_exceed_the_unread_bound() {
         let mut h = together();
         install(&mut h, B, 4, B, &[B, C]);
         push(&mut h, A, EventKind::Unread(vec![(id(B), 9_000)]));

@@ -3,7 +3,7 @@
 //! Seqnos have no gaps, an idle group is quiet, retransmissions are few, only available messages
 //! are requested, and no packet exceeds the maximum size.
 
-use super::faults::{Faults, by};
+use super::faults::{Faults, member_violation};
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -13,7 +13,8 @@ use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks C12 to C16.
+/// Checks seqnos (C12), idle traffic (C13), the number of retransmissions (C14), retransmission
+/// requests (C15) and packet sizes (C16).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = refusals(h);
@@ -42,7 +43,7 @@ fn refusals(h: &History) -> Vec<Violation> {
             }
             EventKind::Delivered { message, .. } if refused.contains(message) => {
                 let text = format!("delivered #{}, which was refused", message.0);
-                found.push(by(h, "C12", incarnation, &text));
+                found.push(member_violation(h, "C12", incarnation, &text));
                 continue;
             }
             // A member that rejoins restarts its seqnos.
@@ -57,7 +58,7 @@ fn refusals(h: &History) -> Vec<Violation> {
         let new_connection = to.is_some() && seqno == 1;
         if tally::violates("C12", seqno == before + 1 || new_connection, None) {
             let text = format!("sent seqno {seqno} after {before} to {}", destination(h, to));
-            found.push(by(h, "C12", incarnation, &text));
+            found.push(member_violation(h, "C12", incarnation, &text));
         }
     }
     found
@@ -89,7 +90,7 @@ fn quiet_wire(h: &History) -> Vec<Violation> {
     });
     noisy
         .map(|(incarnation, at, noise)| {
-            by(h, "C13", incarnation, &format!("{noise} at {at}, in the quiet phase"))
+            member_violation(h, "C13", incarnation, &format!("{noise} at {at}, in the quiet phase"))
         })
         .collect()
 }
@@ -118,7 +119,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
     let mut last_control: BTreeMap<Uuid, Time> = BTreeMap::new();
     // Senders whose NO_FC or control messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
-    let mut across_joins = AcrossJoins::default();
+    let mut pre_join = PreJoinMulticasts::default();
     let counted = |exempt: bool| {
         u64::from(tally::violates("C14", false, exempt.then_some(Limit::RedundantRetransmissions)))
     };
@@ -126,7 +127,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
         let Some(incarnation) = f.incarnation else { continue };
         let has_joined = |m: &Uuid| joined.get(m).is_some_and(|at| f.at.since(*at) > JOIN_GRACE);
         let is_member = |m: &Uuid| current.get(&incarnation).is_some_and(|v| v.contains(*m));
-        across_joins.observe(h.id(incarnation), &f.event);
+        pre_join.observe(h.id(incarnation), &f.event);
         match &f.event {
             EventKind::View(v) => {
                 current.insert(incarnation, v);
@@ -172,7 +173,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             }
             EventKind::Trace(Trace::Unicast { .. }) => due += 1,
             EventKind::Trace(Trace::Retransmitted { to, of, seqno })
-                if across_joins.was_requested(*of, *seqno, *to) =>
+                if pre_join.was_requested(*of, *seqno, *to) =>
             {
                 retransmitted += counted(true);
             }
@@ -207,7 +208,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
 /// them. They were never addressed to that member, which may notice the gap long after it has
 /// joined.
 #[derive(Default)]
-struct AcrossJoins {
+struct PreJoinMulticasts {
     /// The last sequence number of each sender.
     last: BTreeMap<Uuid, i64>,
     /// By sender and member: the sender's last sequence number before it had a view with the
@@ -217,7 +218,7 @@ struct AcrossJoins {
     requested: BTreeMap<(Uuid, i64), BTreeSet<Uuid>>,
 }
 
-impl AcrossJoins {
+impl PreJoinMulticasts {
     fn observe(&mut self, at: Uuid, event: &EventKind) {
         match event {
             EventKind::Trace(Trace::Multicast { seqno }) => {
@@ -294,7 +295,7 @@ fn requests(h: &History) -> Vec<Violation> {
                         f.at,
                         h.name_of(*of)
                     );
-                    found.push(by(h, "C15", incarnation, &text));
+                    found.push(member_violation(h, "C15", incarnation, &text));
                 }
             }
             _ => {}
@@ -314,7 +315,11 @@ fn unavailable_requests(h: &History, c: &Conditions) -> Vec<Violation> {
         }
         _ => None,
     });
-    asked.map(|(l, n)| by(h, "C15", l, &format!("was asked for {n} unavailable seqnos"))).collect()
+    asked
+        .map(|(l, n)| {
+            member_violation(h, "C15", l, &format!("was asked for {n} unavailable seqnos"))
+        })
+        .collect()
 }
 
 /// C16: no packet exceeds the maximum size.
@@ -325,7 +330,7 @@ fn packets(h: &History) -> Vec<Violation> {
         _ => None,
     });
     let describe = |(l, n, at): (Incarnation, usize, Time)| {
-        by(h, "C16", l, &format!("sent an oversized packet of {n} bytes at {at}"))
+        member_violation(h, "C16", l, &format!("sent an oversized packet of {n} bytes at {at}"))
     };
     large.map(describe).collect()
 }
@@ -347,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_seqno_violates_c12() {
+    fn skipped_seqno_is_reported_as_violation_c12() {
         let mut h = together();
         send_seqnos(&mut h, [1, 2]);
         assert!(found(&h).is_empty());
@@ -394,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn c14_ignores_multicasts_from_before_a_join() {
+    fn retransmissions_of_pre_join_multicasts_are_exempt() {
         let resent = |seqno: i64| {
             let mut h = trio();
             install(&mut h, A, 1, A, &[A]);

@@ -152,7 +152,7 @@ impl Condition {
             Condition::Unblocked(node) => pending(c, node) == 0,
             Condition::ViewsAtMost(node, n) => views(c, node) <= *n,
             Condition::BytesAtMost(node, n) => held_bytes(c, node) <= *n,
-            Condition::CreditsWhole => broken_accounts(c).is_empty(),
+            Condition::CreditsWhole => unbalanced_credit_accounts(c).is_empty(),
             Condition::Quiet => true,
         }
     }
@@ -188,7 +188,7 @@ impl Condition {
             Condition::BytesAtMost(node, _) => {
                 format!("{node} holds {} bytes", held_bytes(c, node))
             }
-            Condition::CreditsWhole => broken_accounts(c).join("; "),
+            Condition::CreditsWhole => unbalanced_credit_accounts(c).join("; "),
             Condition::Quiet => String::new(),
         }
     }
@@ -248,7 +248,7 @@ fn held_bytes(c: &Cluster, node: &str) -> u64 {
 }
 
 /// Describes the credit accounts between running nodes that do not add up to the maximum.
-fn broken_accounts(c: &Cluster) -> Vec<String> {
+fn unbalanced_credit_accounts(c: &Cluster) -> Vec<String> {
     let account = |of: &str, pool: Pool, with: Uuid| {
         let list = c.node(of)?.stack().ask(|reply| Query::Credits(pool, reply))?;
         list.into_iter().find(|a| a.peer == with)

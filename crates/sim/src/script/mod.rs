@@ -110,7 +110,7 @@ impl Script {
     #[doc = include_str!("language.md")]
     #[must_use]
     pub fn run(&self) -> RunResult {
-        let mut stage = Stage::new();
+        let mut runner = ScenarioRunner::new();
         let mut failures = Vec::new();
         let mut rewritten = String::new();
         for source in &self.lines {
@@ -121,11 +121,11 @@ impl Script {
             if command.is_empty() {
                 continue;
             }
-            let before = stage.facts();
-            if let Err(why) = parse::parse(command).and_then(|line| stage.perform(line)) {
+            let before = runner.facts();
+            if let Err(why) = parse::parse(command).and_then(|line| runner.perform(line)) {
                 fail(why);
             }
-            let shown = stage.report(before);
+            let shown = runner.report(before);
             for line in &shown {
                 rewritten += &format!("    {line}\n");
             }
@@ -135,8 +135,8 @@ impl Script {
         }
         let end = self.lines.last().map_or(0, |l| l.number);
         failures
-            .extend(stage.check_invariants().into_iter().map(|text| Failure { line: end, text }));
-        let transcript = stage.cluster.as_ref().map(|c| c.transcript().lines().to_vec());
+            .extend(runner.check_invariants().into_iter().map(|text| Failure { line: end, text }));
+        let transcript = runner.cluster.as_ref().map(|c| c.transcript().lines().to_vec());
         RunResult { failures, rewritten, transcript: transcript.unwrap_or_default() }
     }
 }
@@ -152,7 +152,7 @@ fn difference(expected: &[String], shown: &[String]) -> String {
 }
 
 /// A running scenario: its settings, and the cluster once it has been created.
-struct Stage {
+struct ScenarioRunner {
     stack: String,
     seed: u64,
     attributes: Vec<(String, String, String)>,
@@ -163,7 +163,7 @@ struct Stage {
 /// Number of initial hosts of a TCP stack.
 const INITIAL_HOSTS: usize = 8;
 
-impl Stage {
+impl ScenarioRunner {
     fn new() -> Self {
         let (attributes, link) = (Vec::new(), Link::lan());
         Self { stack: "udp".into(), seed: 1, attributes, link, cluster: None }
@@ -234,7 +234,7 @@ impl Stage {
             largest_message: 1 << 24,
             frag_size: self.frag_size(),
             members: c.names().count() as u64,
-            calm: false,
+            lossless_and_timely: false,
             loss: self.link.loss,
             duplication: self.link.duplication > 0.0,
             flow_control: true,
@@ -325,7 +325,7 @@ fn send(c: &mut Cluster, s: &SendLine) -> Result<(), String> {
     };
     for _ in 0..s.count {
         if c.send(&s.from, &message).is_none() {
-            return Err("the sender or receiver is not running".into());
+            return Err("cannot send: the sender or receiver is not running".into());
         }
     }
     Ok(())

@@ -19,7 +19,9 @@ pub use generator::{Generator, Tasks};
 pub use plan::{Stack, Transport};
 pub use pool::{Summary, run};
 pub(crate) use run::is_one_group;
-pub use run::{Outcome, Stats, packing_changes_nothing, replay, run_configuration, run_seed};
+pub use run::{
+    Outcome, Stats, check_packet_size_independence, replay, run_configuration, run_seed,
+};
 pub use saved::attribute;
 
 pub use shrink::{Selection, Shrunk, shrink};
@@ -82,7 +84,8 @@ impl Profile {
     ];
 
     /// Parses a comma-separated list of profile names. `sends` stands for the profiles that
-    /// exercise flow control, synchronous sends, stability and tail repair.
+    /// exercise flow control, synchronous sends, stability and tail repair (agreement on the last
+    /// multicasts of a departed member).
     ///
     /// # Errors
     ///
@@ -176,7 +179,7 @@ pub struct Task {
     /// a map.
     pub maps: bool,
     /// Applications send bursts of multicasts around every fault, which pass through the stack as
-    /// message runs.
+    /// message runs (consecutive multicasts processed as a unit).
     pub rows: bool,
     /// Messages carry random combinations of all message flags.
     pub flags: bool,

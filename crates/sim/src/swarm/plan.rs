@@ -159,7 +159,7 @@ impl Tuning {
     /// Redraws `max_credits`, `min_threshold` and `STABLE.max_bytes` from wide ranges, so that they
     /// are no longer aligned with each other.
     #[must_use]
-    pub fn unusual(self, rng: &mut Rng) -> Self {
+    pub fn with_unaligned_limits(self, rng: &mut Rng) -> Self {
         let max_credits = rng.between(4_000, 300_000);
         let stable_max_bytes = rng.between(max_credits / 2, max_credits * 4);
         let frag_size = self.frag_size.min(max_credits / 2);
@@ -168,10 +168,10 @@ impl Tuning {
     }
 
     /// Returns these parameters with small fragments and packets that hold little more than one
-    /// fragment (`finely`), or with large fragments and packets.
+    /// fragment (`small`), or with large fragments and packets.
     #[must_use]
-    pub fn packed(&self, finely: bool) -> Self {
-        let (frag_size, max_size) = if finely { (1_000, 1_500) } else { (60_000, MAX_SIZE) };
+    pub fn with_packet_sizes(&self, small: bool) -> Self {
+        let (frag_size, max_size) = if small { (1_000, 1_500) } else { (60_000, MAX_SIZE) };
         Self { frag_size, max_size, ..self.clone() }
     }
 

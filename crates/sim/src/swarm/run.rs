@@ -44,7 +44,7 @@ pub struct Stats {
     pub deliveries: u64,
     /// Views installed.
     pub views: u64,
-    /// Turns of all nodes.
+    /// Turns (event-loop iterations) of all nodes.
     pub turns: u64,
     /// Simulated time.
     pub time: Duration,
@@ -73,7 +73,7 @@ fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<St
         let ((), tally) = tally::collect(|| {
             outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
             if task.profile == Profile::Lan {
-                outcome.violations.extend(packing_changes_nothing(&c));
+                outcome.violations.extend(check_packet_size_independence(&c));
             }
         });
         outcome.tally.add(&tally);
@@ -81,11 +81,11 @@ fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<St
     (outcome, lines)
 }
 
-/// Checks C17: deliveries are the same with large packets and fragments as with small ones.
+/// Checks that deliveries are the same with large packets and fragments as with small ones (C17).
 #[must_use]
-pub fn packing_changes_nothing(c: &Configuration) -> Vec<Violation> {
-    let packed = |finely| {
-        let tuning = c.tuning.packed(finely);
+pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
+    let packed = |small| {
+        let tuning = c.tuning.with_packet_sizes(small);
         execute(&Configuration { tuning, ..c.clone() }, false)
     };
     twins::same_deliveries(packed(true).history(), packed(false).history())
@@ -138,7 +138,7 @@ fn conditions(c: &Configuration) -> Conditions {
         largest_message: c.largest.max(final_size(c)) as u64 + 200,
         frag_size: c.tuning.frag_size,
         members: c.task.members as u64,
-        calm: matches!(c.task.profile, Profile::Lan | Profile::Foreign),
+        lossless_and_timely: matches!(c.task.profile, Profile::Lan | Profile::Foreign),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
         flow_control: c.tuning.windows.is_none(),
@@ -276,7 +276,7 @@ impl Run {
         }
     }
 
-    /// Ends all faults. Returns whether the group converges within the bound of B1.
+    /// Ends all faults. Returns whether all live members converge on one view in time (B1).
     fn converge(&mut self) -> bool {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);

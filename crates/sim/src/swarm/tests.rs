@@ -45,7 +45,7 @@ fn fragment_and_packet_sizes_do_not_affect_delivery() {
     let task = Task::new(Profile::Lan, 4);
     for seed in 1..4 {
         let c = Configuration::draw(seed, &task);
-        assert_eq!(packing_changes_nothing(&c), []);
+        assert_eq!(check_packet_size_independence(&c), []);
     }
 }
 

@@ -228,7 +228,8 @@ fn flush_covers_unconsumed_messages_of_departed_member() {
 
 #[test]
 fn flush_fails_at_member_missing_tail_of_crashed_sender() {
-    // NAKACK2 repairs the tail from A's copies; NAKACK4 keeps none.
+    // NAKACK2 repairs the tail (the crashed sender's last multicasts) from A's copies; NAKACK4
+    // keeps none.
     for (plan, failed) in [(StackPlan::udp(), 0), (StackPlan::udp_new(), 1)] {
         let mut c = group(21, plan);
         c.cut("B", "C");

@@ -116,7 +116,7 @@ fn fifo_order_holds_across_exclusion_of_sender() {
     assert_eq!(taken(&c), sent);
 }
 
-/// Each turn runs a third of a second late, as on a host with a small CPU share.
+/// Each event-loop iteration runs a third of a second late, as on a host with a small CPU share.
 #[test]
 fn slow_hosts_form_a_stable_group() {
     for plan in [StackPlan::udp(), StackPlan::tcp(rgroups_sim::cluster::transport_addresses(3))] {

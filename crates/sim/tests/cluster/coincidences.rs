@@ -1,5 +1,8 @@
 //! Races that swarm runs found, each reproduced deliberately. A seed is not a lasting regression
 //! test, because any protocol change makes it produce a different run.
+//!
+//! A tail is the last multicasts of a departed member. The decider is the surviving member that
+//! decides where it ends.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
@@ -15,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_millis(50);
 
 /// Returns a stack that detects partitions and merges them within seconds.
-fn quick() -> StackPlan {
+fn fast_merging_stack() -> StackPlan {
     StackPlan::udp()
         .with("FD_ALL3", "interval", "1000")
         .with("FD_ALL3", "timeout", "6000")
@@ -84,7 +87,7 @@ fn fetched<'a>(c: &'a Cluster, name: &str) -> Option<&'a StateEnded> {
 #[test]
 fn merge_and_ordering_survive_crash_during_pending_view() {
     for seed in 1..5 {
-        let plan = ordered(quick()).with("GMS", "view_synchrony", "true");
+        let plan = ordered(fast_merging_stack()).with("GMS", "view_synchrony", "true");
         let mut c = group(seed, plan, &["A", "B", "C", "D"]);
         c.partition(&[&["A", "B", "C"], &["D"]]);
         await_view_size(&mut c, &["A", "B", "C"], 3);
@@ -109,7 +112,7 @@ fn merge_and_ordering_survive_crash_during_pending_view() {
 
 #[test]
 fn missing_view_before_merge_loses_no_subgroup_message() {
-    let mut c = group(1, quick(), &["A", "B", "C", "D"]);
+    let mut c = group(1, fast_merging_stack(), &["A", "B", "C", "D"]);
     lose_multicasts(&mut c, "B", "C");
     lose(&mut c, None, "C", "GMS", "VIEW");
     // Also keep MERGE3 from detecting that C has a different view.
@@ -377,7 +380,7 @@ fn survivor_supplies_tail_that_decider_did_not_retain() {
 
 #[test]
 fn fetch_started_while_excluded_completes_after_merge() {
-    let mut c = group(1, quick(), &["A", "B", "C"]);
+    let mut c = group(1, fast_merging_stack(), &["A", "B", "C"]);
     c.freeze("C");
     await_view_size(&mut c, &["A", "B"], 2);
     c.fetch_state("C", None, 60 * SECOND);
@@ -394,7 +397,8 @@ fn fetch_started_while_excluded_completes_after_merge() {
 #[test]
 fn message_in_state_is_skipped_when_ordered_again() {
     for (rows, size) in [(false, 100), (true, 100), (false, 100_000)] {
-        let mut c = Cluster::new(Settings { rows, ..Settings::new(1, ordered(quick())) });
+        let mut c =
+            Cluster::new(Settings { rows, ..Settings::new(1, ordered(fast_merging_stack())) });
         c.form(&["A", "B", "D"]);
         c.run_for(SECOND);
         c.cut("A", "D");
@@ -426,7 +430,7 @@ fn message_in_state_is_skipped_when_ordered_again() {
 fn replaced_sequencer_orders_nothing_for_lagging_member() {
     let mut replaced = 0;
     for seed in 1..8 {
-        let mut c = group(seed, ordered(quick()), &["A", "B", "C", "D"]);
+        let mut c = group(seed, ordered(fast_merging_stack()), &["A", "B", "C", "D"]);
         c.partition(&[&["A", "C"], &["B", "D"]]);
         await_view_size(&mut c, &["A", "B", "C", "D"], 2);
         lose(&mut c, None, "C", "GMS", "VIEW");

@@ -15,7 +15,7 @@ fn plans() -> [StackPlan; 2] {
 }
 
 /// Suspects a member after 5 s of silence. Verification takes another 1.5 s.
-fn quick(plan: StackPlan) -> StackPlan {
+fn with_fast_detection(plan: StackPlan) -> StackPlan {
     plan.with("FD_ALL3", "interval", "1000").with("FD_ALL3", "timeout", "5000")
 }
 
@@ -93,11 +93,11 @@ fn paused_member_survives_ring_change() {
 /// Models a suspended laptop: no packets of the other members are queued in its sockets when it
 /// resumes.
 #[test]
-fn resumed_host_accuses_no_member() {
+fn resumed_host_suspects_no_member() {
     for plan in plans() {
         for seconds in [6, 60, 600] {
             for name in ["A", "D"] {
-                let mut c = formed(3, quick(plan.clone()));
+                let mut c = formed(3, with_fast_detection(plan.clone()));
                 for other in NAMES.iter().filter(|n| **n != name) {
                     c.cut(other, name);
                 }
@@ -125,7 +125,7 @@ fn resumed_host_accuses_no_member() {
 fn brief_one_way_cut_causes_no_exclusion() {
     for plan in plans() {
         for (from, to) in [("C", "A"), ("A", "C")] {
-            let mut c = formed(5, quick(plan.clone()));
+            let mut c = formed(5, with_fast_detection(plan.clone()));
             c.cut(from, to);
             // The suspicion arises after 5 to 6 s. Without the responses of the other members, the
             // exclusion would follow 1.5 s later.
@@ -140,7 +140,7 @@ fn brief_one_way_cut_causes_no_exclusion() {
 #[test]
 fn member_that_cannot_reach_coordinator_is_excluded() {
     for plan in plans() {
-        let mut c = formed(6, quick(plan));
+        let mut c = formed(6, with_fast_detection(plan));
         c.cut("C", "A");
         let out = c.run_until(SECOND * 30, |c| members(c, "A") == 3);
         assert!(out, "{:?}", c.view("A"));
@@ -151,7 +151,7 @@ fn member_that_cannot_reach_coordinator_is_excluded() {
 
 #[test]
 fn every_exclusion_has_accuser_and_evidence() {
-    let mut c = formed(7, quick(StackPlan::udp()));
+    let mut c = formed(7, with_fast_detection(StackPlan::udp()));
     c.crash("C");
     c.run_for(SECOND * 3);
     let s = suspected(&c);
@@ -174,7 +174,7 @@ fn every_exclusion_has_accuser_and_evidence() {
 /// along with up to two other members. The presets suspect a silent member after 40 s; the
 /// survivors must exclude it without relying on that timeout.
 #[test]
-fn a_suspicion_outlives_its_accuser() {
+fn crashed_member_is_excluded_after_its_accuser_departs() {
     let seeds = std::env::var("RGROUPS_CRASH_SEEDS").ok().and_then(|s| s.parse().ok());
     let mut slow = Vec::new();
     for seed in 0..seeds.unwrap_or(200) {

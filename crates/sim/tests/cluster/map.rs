@@ -37,8 +37,12 @@ fn group_with(plan: StackPlan, seed: u64, names: &[&str]) -> Cluster {
 }
 
 fn await_view(c: &mut Cluster, names: &[&str]) {
-    let whole = |n: &&str, c: &Cluster| c.view(n).is_some_and(|v| v.members.len() == names.len());
-    assert!(c.run_until(180 * SECOND, |c| names.iter().all(|n| whole(n, c))), "no common view");
+    let has_full_view =
+        |n: &&str, c: &Cluster| c.view(n).is_some_and(|v| v.members.len() == names.len());
+    assert!(
+        c.run_until(180 * SECOND, |c| names.iter().all(|n| has_full_view(n, c))),
+        "no common view"
+    );
 }
 
 /// Returns a change whose effect depends on the key's current value, so that order matters.

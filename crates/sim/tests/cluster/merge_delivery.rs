@@ -1,4 +1,5 @@
-//! Message delivery around a merge, and the events that report differences in delivery.
+//! Message delivery around a merge, and the events that report differences in delivery, such as
+//! differing tails (the last multicasts of a departed member).
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
@@ -157,7 +158,7 @@ fn subgroups_deliver_same_messages_in_merged_view() {
 }
 
 #[test]
-fn a_paused_sequencer_returns_into_a_synchronous_view() {
+fn merged_view_is_synchronous_after_sequencer_pause() {
     for seed in 1..=3 {
         let mut c = group(seed, ordered(tuned(StackPlan::udp())), &ALL);
         c.freeze("A");

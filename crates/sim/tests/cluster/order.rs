@@ -1,4 +1,5 @@
-//! Total order on full stacks: loss of the sequencer at each point of a burst, and uniform order.
+//! Total order on full stacks: loss of the sequencer at each point of a burst, its tail (its last
+//! multicasts), and uniform order.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;

@@ -94,7 +94,7 @@ fn conditions() -> Conditions {
         largest_message: 1_200,
         frag_size: 60_000,
         members: 5,
-        calm: false,
+        lossless_and_timely: false,
         loss: 0.0,
         duplication: false,
         flow_control: true,

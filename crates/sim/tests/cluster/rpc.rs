@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SECOND: Duration = Duration::from_secs(1);
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
-/// Allowance for the delay between a deadline and the turn that handles it, and for clock drift.
+/// Allowance for the delay between a deadline and the event-loop iteration that handles it, and for
+/// clock drift.
 const TOLERANCE: Duration = Duration::from_millis(50);
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 const WAITS: [Wait; 4] = [Wait::All, Wait::First, Wait::Majority, Wait::None];
@@ -33,8 +34,12 @@ fn group(seed: u64) -> Cluster {
 }
 
 fn await_view(c: &mut Cluster, names: &[&str]) {
-    let whole = |n: &&str, c: &Cluster| c.view(n).is_some_and(|v| v.members.len() == names.len());
-    assert!(c.run_until(180 * SECOND, |c| names.iter().all(|n| whole(n, c))), "no common view");
+    let has_full_view =
+        |n: &&str, c: &Cluster| c.view(n).is_some_and(|v| v.members.len() == names.len());
+    assert!(
+        c.run_until(180 * SECOND, |c| names.iter().all(|n| has_full_view(n, c))),
+        "no common view"
+    );
 }
 
 /// Makes every member repeatedly send an RPC to the group and one to a single other member, for
@@ -156,14 +161,14 @@ fn rpcs_end_in_time_with_correct_statuses_after_crash() {
         c.crash("D");
         run_rpcs(&mut c, SECOND);
         await_view(&mut c, &NAMES[..3]);
-        let whole = c.now();
+        let stable_since = c.now();
         run_rpcs(&mut c, 3 * SECOND);
         c.run_for(RPC_TIMEOUT + SECOND);
         let seen = check(&c, seed);
         for status in ["answered", "left", "not awaited"] {
             assert!(seen.contains(status), "seed {seed}: {seen:?}");
         }
-        assert_all_responded(&c, whole, 3);
+        assert_all_responded(&c, stable_since, 3);
     }
 }
 
@@ -180,14 +185,14 @@ fn rpcs_end_in_time_with_correct_statuses_across_merge() {
         await_view(&mut c, &NAMES);
         // RPCs that started just before the merge end with the merge.
         c.run_for(SECOND);
-        let whole = c.now();
+        let stable_since = c.now();
         run_rpcs(&mut c, 3 * SECOND);
         c.run_for(RPC_TIMEOUT + SECOND);
         let seen = check(&c, seed);
         for status in ["answered", "timed out", "not awaited"] {
             assert!(seen.contains(status), "seed {seed}: {seen:?}");
         }
-        assert_all_responded(&c, whole, 4);
+        assert_all_responded(&c, stable_since, 4);
     }
 }
 

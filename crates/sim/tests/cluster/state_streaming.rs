@@ -66,7 +66,7 @@ fn joiner_has_each_message_once_under_load() {
 }
 
 #[test]
-fn cut_is_exact_under_loss_and_reordering() {
+fn joiner_has_each_message_once_under_loss_and_reordering() {
     let lossy = Link { loss: 0.1, jitter: ms(5), reordering: 0.05, ..Link::lan() };
     for seed in 1..=4 {
         joins_while_all_send(seed, lossy);

@@ -1,4 +1,6 @@
 //! STATE_TRANSFER: a member that fetches a state ends up with exactly the provider's messages.
+//!
+//! The cut of a state is the set of seqnos that the state includes.
 
 use crate::state_common;
 
@@ -49,14 +51,14 @@ fn joiner_has_each_message_once_in_total_order() {
 }
 
 #[test]
-fn cut_is_exact_under_loss() {
+fn joiner_has_each_message_once_under_loss() {
     for seed in 1..=4 {
         joins_while_all_send(seed, Link { loss: 0.1, ..Link::lan() });
     }
 }
 
 #[test]
-fn slow_provider_sends_state_as_of_the_cut() {
+fn slow_provider_state_excludes_later_messages() {
     let mut c = cluster(3, &["A", "B"], Link::lan());
     c.consumption("A", Consumption::Rate(200_000));
     traffic(&mut c, &["A", "B"], SECOND);
@@ -249,15 +251,17 @@ fn held_back_view_does_not_end_rpc_to_later_joiner() {
 
 /// The outcome of a multicast at a member that fetched a state.
 #[derive(Debug, PartialEq)]
-struct Fate {
+struct MulticastOutcome {
     known: bool,
     acknowledged: bool,
     failed: bool,
     reported: bool,
 }
 
-const DELIVERED: Fate = Fate { known: true, acknowledged: true, failed: false, reported: false };
-const REPORTED: Fate = Fate { known: false, acknowledged: false, failed: true, reported: true };
+const DELIVERED: MulticastOutcome =
+    MulticastOutcome { known: true, acknowledged: true, failed: false, reported: false };
+const REPORTED: MulticastOutcome =
+    MulticastOutcome { known: false, acknowledged: false, failed: true, reported: true };
 
 fn awaited(size: usize) -> Outgoing {
     let sync = AckOptions { level: SyncLevel::OnDeliver, timeout: Some(60 * SECOND), to: None };
@@ -266,7 +270,7 @@ fn awaited(size: usize) -> Outgoing {
 
 /// Runs until the state transfer of `name` has ended, and returns the outcome of `m` at that
 /// member.
-fn fate(c: &mut Cluster, name: &str, m: MessageId) -> Fate {
+fn fate(c: &mut Cluster, name: &str, m: MessageId) -> MulticastOutcome {
     c.run_for(20 * SECOND);
     assert!(
         matches!(fetch_results(c, name)[..], [StateEnded::Received(..)]),
@@ -279,7 +283,7 @@ fn fate(c: &mut Cluster, name: &str, m: MessageId) -> Fate {
         _ => None,
     });
     let outcome = outcome.expect("the send has ended");
-    Fate {
+    MulticastOutcome {
         known: c.contents(name).expect("member is running").contains(&m),
         acknowledged: outcome.acknowledged.contains(&id(c, name)),
         failed: outcome.failed.contains(&id(c, name)),

@@ -1,5 +1,9 @@
-//! Corner cases of tail repair (decision 018). Each check runs with rgroups members only, and with
-//! a JGroups coordinator, which does not take part in the repair.
+//! Corner cases of tail repair (decision 018), in which the surviving members agree on the tail
+//! (the last multicasts) of a departed member. One member, the decider, collects their reports and
+//! decides where the tail ends. A holder is a member that received the tail.
+//!
+//! Each check runs with rgroups members only, and with a JGroups coordinator, which does not take
+//! part in the repair.
 //!
 //! K is the coordinator, A, B and C follow it in the view, and S is the departed member.
 

@@ -2,6 +2,9 @@
 //! point of a burst on a lossy network. All survivors must deliver the same messages from it, and
 //! none may report an incomplete flush.
 //!
+//! The tail is the last multicasts of the crashed sender. A holder is a survivor that received it,
+//! and the decider is the survivor that decides where it ends.
+//!
 //! The full run takes half an hour on one core, of which
 //! `survivors_agree_on_tail_of_crashed_sender` takes 16 minutes:
 //!
@@ -156,7 +159,7 @@ fn survivors_agree_on_tail_of_crashed_sender() {
 }
 
 #[test]
-fn survivors_agree_when_holders_and_deciders_crash() {
+fn survivors_agree_despite_more_crashes_during_repair() {
     for more in [1, 2] {
         let seeds = seeds(40);
         let half = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(2);

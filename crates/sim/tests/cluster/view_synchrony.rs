@@ -1,5 +1,6 @@
 //! View synchrony (decision 029). Where it shows a difference, a scenario also runs with the option
-//! disabled.
+//! disabled. Before a view is installed, one member, the decider, collects the members' reports and
+//! decides which multicasts belong to the old view.
 //!
 //! A is the coordinator, the other members follow in alphabetical order, and J joins. One link is
 //! slow, so a view overtakes the messages sent before it unless its installation is delayed.
@@ -353,7 +354,7 @@ fn paused_member_is_not_awaited_without_view_synchrony() {
     assert_eq!(with, 5, "the view contains D");
 }
 
-/// D needs 50 ms for each turn. All members wait for it, and none is excluded.
+/// D needs 50 ms for each event-loop iteration. All members wait for it, and none is excluded.
 #[test]
 fn view_change_waits_for_slow_member() {
     let mut g = Group::of(plan(Views::Synchronous), &["A", "B", "C", "D"]);

@@ -226,7 +226,7 @@ fn delta_size_per_member_is_bounded() {
 }
 
 #[test]
-fn full_report_of_100_members_fits_in_600_bytes() {
+fn stability_report_of_100_members_fits_in_600_bytes() {
     let mut rng = Rng(5);
     let pair = |n| SeqnoPair { delivered: n, received: n + 3 };
     let all: Vec<_> = (0..100).map(|_| pair(99_000 + rng.below(2_000) as i64)).collect();

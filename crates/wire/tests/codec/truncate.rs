@@ -29,7 +29,7 @@ fn is_a_shorter_value(name: &str, length: usize) -> bool {
 }
 
 #[test]
-fn every_prefix_of_a_vector_is_an_error() {
+fn truncated_test_vectors_fail_to_decode() {
     let (mut cuts, mut shorter_values) = (0, 0);
     for v in vectors().into_iter().chain(extension_vectors()) {
         for n in 0..v.bytes.len() {

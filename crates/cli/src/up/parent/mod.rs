@@ -3,8 +3,8 @@
 mod pausing;
 
 use super::control::{Reply, Request, socket_path};
-use super::host::{ClusterSpec, Host};
-use super::{Instruction, Report, SeenView};
+use super::host::{ClusterSpec, MemberHandle};
+use super::{Instruction, Report, ResolvedView};
 use crate::args::{StackArgs, Transport, UpArgs};
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -29,7 +29,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const VIEWS_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// A `partition` or `heal` request that waits until each group has its own view.
-struct Expected {
+struct ViewWaiter {
     since: Instant,
     /// The expected groups; `None` expects all running members in one group.
     groups: Option<Vec<Vec<String>>>,
@@ -38,9 +38,9 @@ struct Expected {
 
 /// The parent's record of one member.
 struct MemberRecord {
-    host: Host,
+    handle: MemberHandle,
     address: Option<SocketAddr>,
-    view: Option<SeenView>,
+    view: Option<ResolvedView>,
     sent: u64,
     delivered: u64,
     state: State,
@@ -54,7 +54,7 @@ enum State {
     Paused(Instant),
     Leaving,
     Killed,
-    Gone,
+    Exited,
 }
 
 impl State {
@@ -65,11 +65,11 @@ impl State {
             State::Paused(_) => "paused",
             State::Leaving => "leaving",
             State::Killed => "killed",
-            State::Gone => "gone",
+            State::Exited => "gone",
         }
     }
 
-    fn runs(self) -> bool {
+    fn is_running(self) -> bool {
         matches!(self, State::Joining | State::Member | State::Paused(_) | State::Leaving)
     }
 }
@@ -78,17 +78,19 @@ struct Parent {
     spec: ClusterSpec,
     members: BTreeMap<String, MemberRecord>,
     reports: mpsc::Sender<(String, Report)>,
-    shown: Vec<String>,
-    expected: Option<Expected>,
+    /// The views already printed in text mode.
+    printed_views: Vec<String>,
+    view_waiter: Option<ViewWaiter>,
     json: bool,
-    traffic: (u64, u64),
+    /// The totals of sent and delivered messages that were last printed.
+    printed_traffic: (u64, u64),
 }
 
 /// Runs the command.
 pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (socket, listener) = listen(&a.control).await?;
-    let (reports, mut reported) = mpsc::channel(1024);
+    let (reports, mut report_rx) = mpsc::channel(1024);
     let config = join::config(a.transport, &[], &a.stack)?;
     let transport = match config.transport() {
         Some("UDP") => Transport::Udp,
@@ -106,16 +108,16 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
         spec,
         members: BTreeMap::new(),
         reports,
-        shown: Vec::new(),
-        expected: None,
+        printed_views: Vec::new(),
+        view_waiter: None,
         json,
-        traffic: (0, 0),
+        printed_traffic: (0, 0),
     };
     let (request_tx, mut request_rx) = mpsc::channel(16);
     let (stop_tx, stop_rx) = oneshot::channel();
     let server = tokio::spawn(accept(listener, request_tx, stop_rx));
-    let outcome = p.supervise(a, &mut reported, &mut request_rx, &mut signals).await;
-    let stopped = p.stop(&mut reported, &mut signals).await;
+    let outcome = p.supervise(a, &mut report_rx, &mut request_rx, &mut signals).await;
+    let stopped = p.stop(&mut report_rx, &mut signals).await;
     drop(request_rx);
     drop(stop_tx);
     let _ = server.await;
@@ -163,12 +165,14 @@ fn tcp_hosts(a: &UpArgs, config: &Config) -> Vec<SocketAddr> {
 async fn listen(name: &str) -> Result<(std::path::PathBuf, UnixListener), Failure> {
     let path = socket_path(name)?;
     if UnixStream::connect(&path).await.is_ok() {
-        return Err(Failure::run(format!("a cluster is already up under the name {name:?}"))
-            .hint("stop it with `rgroups up-ctl stop`, or start this one with --control NAME"));
+        return Err(Failure::run(format!(
+            "cannot start cluster: one is already up under the name {name:?}"
+        ))
+        .hint("stop it with `rgroups up-ctl stop`, or start this one with --control NAME"));
     }
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)
-        .map_err(|e| Failure::run(format!("cannot listen at {}: {e}", path.display())))?;
+        .map_err(|e| Failure::run(format!("cannot bind control socket {}: {e}", path.display())))?;
     Ok((path, listener))
 }
 
@@ -205,59 +209,63 @@ async fn serve_connection(
         Ok(r) => {
             let (reply_tx, reply_rx) = oneshot::channel();
             match request_tx.send((r, reply_tx)).await {
-                Ok(()) => reply_rx.await.unwrap_or_else(|_| refuse("the cluster is stopping")),
-                Err(_) => refuse("the cluster is stopping"),
+                Ok(()) => reply_rx.await.unwrap_or_else(|_| {
+                    error_reply("request not handled: the cluster is stopping")
+                }),
+                Err(_) => error_reply("request not handled: the cluster is stopping"),
             }
         }
-        Err(e) => refuse(format!("invalid request: {e}")),
+        Err(e) => error_reply(format!("cannot parse the control request: {e}")),
     };
     if let Ok(text) = serde_json::to_string(&reply) {
         let _ = write.write_all((text + "\n").as_bytes()).await;
     }
 }
 
-fn refuse(text: impl Into<String>) -> Reply {
+fn error_reply(text: impl Into<String>) -> Reply {
     Reply { ok: false, text: text.into(), data: Value::Null }
 }
 
-fn done(text: impl Into<String>) -> Reply {
+fn ok_reply(text: impl Into<String>) -> Reply {
     Reply { ok: true, text: text.into(), data: Value::Null }
 }
 
 impl Parent {
+    /// Starts the members, then handles reports and control requests until the cluster must stop.
+    /// Returns the exit code.
     async fn supervise(
         &mut self,
         a: &UpArgs,
-        reported: &mut mpsc::Receiver<(String, Report)>,
+        report_rx: &mut mpsc::Receiver<(String, Report)>,
         request_rx: &mut mpsc::Receiver<(Request, oneshot::Sender<Reply>)>,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
         // The first member founds the group; the others join one at a time.
-        let mut to_start: Vec<String> = (0..a.nodes).rev().map(letter).collect();
+        let mut to_start: Vec<String> = (0..a.nodes).rev().map(default_name).collect();
         self.start_next(&mut to_start)?;
         let end = tokio::time::sleep(a.duration.unwrap_or(Duration::from_secs(u32::MAX.into())));
         tokio::pin!(end);
-        let mut show = tokio::time::interval(TRAFFIC_INTERVAL);
+        let mut traffic_timer = tokio::time::interval(TRAFFIC_INTERVAL);
         loop {
             tokio::select! {
-                r = reported.recv() => if let Some((name, r)) = r {
+                r = report_rx.recv() => if let Some((name, r)) = r {
                     let joined = matches!(r, Report::Joined { .. });
                     if let Report::Failed { reason } = &r {
                         return Err(Failure::join(format!("member {name} could not join: {reason}")));
                     }
-                    self.report(&name, r);
+                    self.handle_report(&name, r);
                     if joined {
                         self.start_next(&mut to_start)?;
                     }
                 },
                 q = request_rx.recv() => if let Some((request, reply_tx)) = q {
                     if matches!(request, Request::Stop) {
-                        let _ = reply_tx.send(done("stopping"));
+                        let _ = reply_tx.send(ok_reply("stopping"));
                         return Ok(0);
                     }
                     self.handle_request(request, reply_tx).await;
                 },
-                _ = show.tick() => self.show_traffic(),
+                _ = traffic_timer.tick() => self.show_traffic(),
                 () = self.next_resume() => self.resume(|_, until| until <= Instant::now()),
                 () = &mut end => return Ok(0),
                 code = signals.next() => return Ok(code),
@@ -274,9 +282,9 @@ impl Parent {
     }
 
     fn start(&mut self, name: &str) -> Result<(), Failure> {
-        let host = Host::start(name, &self.spec, self.reports.clone())?;
+        let handle = MemberHandle::start(name, &self.spec, self.reports.clone())?;
         let record = MemberRecord {
-            host,
+            handle,
             address: None,
             view: None,
             sent: 0,
@@ -287,7 +295,7 @@ impl Parent {
         Ok(())
     }
 
-    fn report(&mut self, name: &str, r: Report) {
+    fn handle_report(&mut self, name: &str, r: Report) {
         let json = self.json;
         let Some(m) = self.members.get_mut(name) else { return };
         match r {
@@ -313,7 +321,7 @@ impl Parent {
             }
             Report::Traffic { sent, delivered } => (m.sent, m.delivered) = (sent, delivered),
             Report::Left { clean } => {
-                m.state = State::Gone;
+                m.state = State::Exited;
                 let how = if clean { "left" } else { "left without confirmation" };
                 self.print_event(
                     "left",
@@ -322,13 +330,13 @@ impl Parent {
                 );
             }
             Report::Failed { reason } => {
-                m.state = State::Gone;
+                m.state = State::Exited;
                 self.print_event("failed", json!({"member": name, "reason": reason}), &reason);
             }
             Report::Ended => {
-                let expected = matches!(m.state, State::Gone | State::Killed);
-                m.state = if m.state == State::Killed { State::Killed } else { State::Gone };
-                if !expected {
+                let already_reported = matches!(m.state, State::Exited | State::Killed);
+                m.state = if m.state == State::Killed { State::Killed } else { State::Exited };
+                if !already_reported {
                     self.print_event("ended", json!({"member": name}), &format!("{name} ended"));
                 }
             }
@@ -345,32 +353,32 @@ impl Parent {
 
     /// Prints a view: every installation in JSON mode, but each distinct view only once in text
     /// mode.
-    fn show_view(&mut self, name: &str, v: &SeenView) {
+    fn show_view(&mut self, name: &str, v: &ResolvedView) {
         if self.json {
             let o = json!({"member": name, "view": v.text, "id": v.id, "members": v.members,
                 "merge": v.merge});
             return output::object("view", o);
         }
-        if !self.shown.contains(&v.text) {
+        if !self.printed_views.contains(&v.text) {
             output::line(&format!("  view {}", v.text));
-            self.shown.push(v.text.clone());
+            self.printed_views.push(v.text.clone());
         }
     }
 
     fn show_traffic(&mut self) {
         let total = self.members.values().fold((0, 0), |t, m| (t.0 + m.sent, t.1 + m.delivered));
-        if total == self.traffic {
+        if total == self.printed_traffic {
             return;
         }
-        self.traffic = total;
-        let each: Vec<String> = self
+        self.printed_traffic = total;
+        let per_member: Vec<String> = self
             .members
             .iter()
             .filter(|(_, m)| m.state == State::Member)
             .map(|(n, m)| format!("{n} {}", m.delivered))
             .collect();
         let (sent, delivered) = total;
-        let text = format!("sent {sent}, delivered {delivered} ({})", each.join(", "));
+        let text = format!("sent {sent}, delivered {delivered} ({})", per_member.join(", "));
         self.print_event("traffic", json!({"sent": sent, "delivered": delivered}), &text);
     }
 
@@ -381,82 +389,96 @@ impl Parent {
             Request::Pause { member, ms } => self.pause(&member, Duration::from_millis(ms)),
             Request::Add { member } => self.add(member),
             Request::Status => self.status(),
-            Request::Stop => done("stopping"),
+            Request::Stop => ok_reply("stopping"),
             Request::Partition { groups } => match self.partition(&groups).await {
-                Ok(()) => return self.expect(Some(groups), reply_tx),
+                Ok(()) => return self.reply_when_views_match(Some(groups), reply_tx),
                 Err(refused) => refused,
             },
             Request::Heal => {
                 for m in self.members.values() {
-                    m.host.instruct(Instruction::Block { peers: Vec::new() }).await;
+                    m.handle.instruct(Instruction::Block { peers: Vec::new() }).await;
                 }
-                return self.expect(None, reply_tx);
+                return self.reply_when_views_match(None, reply_tx);
             }
         };
         let _ = reply_tx.send(reply);
     }
 
-    fn running(&self, name: &str) -> Result<(), Reply> {
+    fn check_running(&self, name: &str) -> Result<(), Reply> {
         match self.members.get(name) {
-            Some(m) if m.state.runs() => Ok(()),
-            Some(m) => Err(refuse(format!("member {name} is {}", m.state.name()))),
+            Some(m) if m.state.is_running() => Ok(()),
+            Some(m) => Err(error_reply(format!(
+                "member {name} is not running (state: {})",
+                m.state.name()
+            ))),
             None => {
                 let names: Vec<&str> = self.members.keys().map(String::as_str).collect();
-                Err(refuse(format!("no member {name:?}; the members are {}", names.join(", "))))
+                Err(error_reply(format!(
+                    "no member {name:?}; the members are {}",
+                    names.join(", ")
+                )))
             }
         }
     }
 
     fn kill(&mut self, name: &str) -> Reply {
-        if let Err(r) = self.running(name) {
+        if let Err(r) = self.check_running(name) {
             return r;
         }
-        let Some(m) = self.members.get_mut(name) else { return refuse("unknown member") };
-        match m.host.kill() {
+        let Some(m) = self.members.get_mut(name) else { return error_reply("unknown member") };
+        match m.handle.kill() {
             Ok(()) => {
                 m.state = State::Killed;
-                done(format!("killed {name}"))
+                ok_reply(format!("killed {name}"))
             }
-            Err(_) => refuse(format!("could not kill {name}")),
+            Err(e) => error_reply(e.message()),
         }
     }
 
     async fn leave(&mut self, name: &str) -> Reply {
-        if let Err(r) = self.running(name) {
+        if let Err(r) = self.check_running(name) {
             return r;
         }
         self.resume(|n, _| n == name);
-        let Some(m) = self.members.get_mut(name) else { return refuse("unknown member") };
+        let Some(m) = self.members.get_mut(name) else { return error_reply("unknown member") };
         m.state = State::Leaving;
-        m.host.instruct(Instruction::Leave).await;
-        done(format!("{name} is leaving"))
+        m.handle.instruct(Instruction::Leave).await;
+        ok_reply(format!("{name} is leaving"))
     }
 
     fn add(&mut self, name: Option<String>) -> Reply {
-        let free = (0..26).map(letter).find(|n| !self.members.contains_key(n));
-        let Some(name) = name.or(free) else { return refuse("all 26 letters are taken") };
-        if self.running(&name).is_ok() {
-            return refuse(format!("{name} is already running"));
+        let free = (0..26).map(default_name).find(|n| !self.members.contains_key(n));
+        let Some(name) = name.or(free) else {
+            return error_reply("cannot add a member: the names A to Z are in use");
+        };
+        if self.check_running(&name).is_ok() {
+            return error_reply(format!("cannot add member {name}: it is already running"));
         }
         match self.start(&name) {
-            Ok(()) => done(format!("{name} is joining")),
-            Err(_) => refuse(format!("could not start {name}")),
+            Ok(()) => ok_reply(format!("{name} is joining")),
+            Err(e) => error_reply(e.message()),
         }
     }
 
     /// Defers the reply until the expected views are installed. A request that is still waiting
     /// fails.
-    fn expect(&mut self, groups: Option<Vec<Vec<String>>>, reply_tx: oneshot::Sender<Reply>) {
-        let expected = Expected { since: Instant::now(), groups, reply_tx };
-        if let Some(before) = self.expected.replace(expected) {
-            let _ = before.reply_tx.send(refuse("superseded by another partition or heal"));
+    fn reply_when_views_match(
+        &mut self,
+        groups: Option<Vec<Vec<String>>>,
+        reply_tx: oneshot::Sender<Reply>,
+    ) {
+        let view_waiter = ViewWaiter { since: Instant::now(), groups, reply_tx };
+        if let Some(previous) = self.view_waiter.replace(view_waiter) {
+            let _ = previous
+                .reply_tx
+                .send(error_reply("request superseded by another partition or heal"));
         }
     }
 
     /// Blocks traffic between the groups. Members in no group stay connected to all others.
     async fn partition(&mut self, groups: &[Vec<String>]) -> Result<(), Reply> {
         for name in groups.iter().flatten() {
-            self.running(name)?;
+            self.check_running(name)?;
         }
         for (i, group) in groups.iter().enumerate() {
             let others: Vec<SocketAddr> = groups
@@ -468,7 +490,7 @@ impl Parent {
                 .collect();
             for name in group {
                 if let Some(m) = self.members.get(name) {
-                    m.host.instruct(Instruction::Block { peers: others.clone() }).await;
+                    m.handle.instruct(Instruction::Block { peers: others.clone() }).await;
                 }
             }
         }
@@ -492,57 +514,57 @@ impl Parent {
     /// Replies to a pending `partition` or `heal` once the members of each group share a view of
     /// the group's size, or on timeout.
     fn check_views(&mut self) {
-        let Some(expected) = &self.expected else { return };
-        let seconds = expected.since.elapsed().as_secs_f64();
-        let groups: Vec<Vec<&MemberRecord>> = match &expected.groups {
-            Some(groups) => groups.iter().map(|g| self.members_among(Some(g))).collect(),
-            None => vec![self.members_among(None)],
+        let Some(view_waiter) = &self.view_waiter else { return };
+        let seconds = view_waiter.since.elapsed().as_secs_f64();
+        let groups: Vec<Vec<&MemberRecord>> = match &view_waiter.groups {
+            Some(groups) => groups.iter().map(|g| self.active_members(Some(g))).collect(),
+            None => vec![self.active_members(None)],
         };
-        let views: Option<Vec<&SeenView>> =
+        let views: Option<Vec<&ResolvedView>> =
             groups.iter().filter(|g| !g.is_empty()).map(|g| common_view(g)).collect();
         let reply = match views {
             Some(views) if !views.is_empty() => {
                 let texts: Vec<&str> = views.iter().map(|v| v.text.as_str()).collect();
-                let many = if views.len() == 1 { "one view" } else { "a view on each side" };
-                let text = format!("{many} after {seconds:.1} s: {}", texts.join(" / "));
+                let summary = if views.len() == 1 { "one view" } else { "a view on each side" };
+                let text = format!("{summary} after {seconds:.1} s: {}", texts.join(" / "));
                 let data = json!({"seconds": seconds, "view": texts[0], "views": texts,
                     "merge": views[0].merge});
                 Reply { ok: true, text, data }
             }
-            Some(_) | None if seconds > VIEWS_TIMEOUT.as_secs_f64() => refuse(format!(
+            Some(_) | None if seconds > VIEWS_TIMEOUT.as_secs_f64() => error_reply(format!(
                 "the expected views were not installed within {seconds:.0} s; see `up-ctl status`"
             )),
             Some(_) | None => return,
         };
-        if let Some(expected) = self.expected.take() {
-            let _ = expected.reply_tx.send(reply);
+        if let Some(view_waiter) = self.view_waiter.take() {
+            let _ = view_waiter.reply_tx.send(reply);
         }
     }
 
     /// Returns the active members among `names`, or all active members if `names` is `None`.
-    fn members_among(&self, names: Option<&Vec<String>>) -> Vec<&MemberRecord> {
+    fn active_members(&self, names: Option<&Vec<String>>) -> Vec<&MemberRecord> {
         let wanted = |n: &String| names.is_none_or(|names| names.contains(n));
-        let of_group = self.members.iter().filter(|(n, m)| m.state == State::Member && wanted(n));
-        of_group.map(|(_, m)| m).collect()
+        let selected = self.members.iter().filter(|(n, m)| m.state == State::Member && wanted(n));
+        selected.map(|(_, m)| m).collect()
     }
 
     /// Makes every member leave. Gives up after a timeout, and exits immediately on another signal.
     async fn stop(
         &mut self,
-        reported: &mut mpsc::Receiver<(String, Report)>,
+        report_rx: &mut mpsc::Receiver<(String, Report)>,
         signals: &mut Signals,
     ) -> Result<(), Failure> {
         self.resume(|_, _| true);
-        for m in self.members.values().filter(|m| m.state.runs()) {
-            m.host.instruct(Instruction::Leave).await;
+        for m in self.members.values().filter(|m| m.state.is_running()) {
+            m.handle.instruct(Instruction::Leave).await;
         }
         let deadline = tokio::time::sleep(STOP_TIMEOUT);
         tokio::pin!(deadline);
-        while self.members.values().any(|m| m.state.runs()) {
+        while self.members.values().any(|m| m.state.is_running()) {
             tokio::select! {
-                r = reported.recv() => if let Some((name, r)) = r { self.report(&name, r) },
+                r = report_rx.recv() => if let Some((name, r)) = r { self.handle_report(&name, r) },
                 () = &mut deadline => {
-                    return Err(Failure::run(format!("not all members left within {STOP_TIMEOUT:?}")));
+                    return Err(Failure::run(format!("timed out after {STOP_TIMEOUT:?} waiting for the members to leave")));
                 }
                 code = signals.next() => std::process::exit(i32::from(code)),
             }
@@ -552,12 +574,12 @@ impl Parent {
 }
 
 /// Returns the view that all of `members` have installed, if it contains no other member.
-fn common_view<'a>(members: &[&'a MemberRecord]) -> Option<&'a SeenView> {
+fn common_view<'a>(members: &[&'a MemberRecord]) -> Option<&'a ResolvedView> {
     let first = members.first()?.view.as_ref()?;
     let agreed = members.iter().all(|m| m.view.as_ref() == Some(first));
     (agreed && first.members.len() == members.len()).then_some(first)
 }
 
-fn letter(i: u8) -> String {
+fn default_name(i: u8) -> String {
     char::from(b'A' + i).to_string()
 }

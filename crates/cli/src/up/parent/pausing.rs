@@ -1,6 +1,6 @@
 //! Pauses and resumes members.
 
-use super::{Parent, Reply, State, done, refuse};
+use super::{Parent, Reply, State, error_reply, ok_reply};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -8,29 +8,29 @@ impl State {
     fn paused_until(self) -> Option<Instant> {
         match self {
             State::Paused(until) => Some(until),
-            State::Joining | State::Member | State::Leaving | State::Killed | State::Gone => None,
+            State::Joining | State::Member | State::Leaving | State::Killed | State::Exited => None,
         }
     }
 }
 
 impl Parent {
     pub(super) fn pause(&mut self, name: &str, time: Duration) -> Reply {
-        if let Err(r) = self.running(name) {
+        if let Err(r) = self.check_running(name) {
             return r;
         }
-        let Some(m) = self.members.get_mut(name) else { return refuse("unknown member") };
+        let Some(m) = self.members.get_mut(name) else { return error_reply("unknown member") };
         if !matches!(m.state, State::Member | State::Paused(_)) {
-            return refuse(format!("member {name} is {}", m.state.name()));
+            return error_reply(format!("cannot pause: member {name} is {}", m.state.name()));
         }
         let Some(until) = Instant::now().checked_add(time) else {
-            return refuse(format!("{time:?} is too long"));
+            return error_reply(format!("cannot pause member {name}: {time:?} is too long"));
         };
-        match m.host.set_paused(true) {
+        match m.handle.set_paused(true) {
             Ok(()) => {
                 m.state = State::Paused(until);
-                done(format!("{name} paused for {time:?}"))
+                ok_reply(format!("{name} paused for {time:?}"))
             }
-            Err(e) => refuse(e.message()),
+            Err(e) => error_reply(e.message()),
         }
     }
 
@@ -49,7 +49,7 @@ impl Parent {
             if m.state.paused_until().is_some_and(|until| which(name, until)) {
                 m.state = State::Member;
                 // A member that was killed externally in the meantime is reported as ended later.
-                if m.host.set_paused(false).is_ok() {
+                if m.handle.set_paused(false).is_ok() {
                     resumed.push(name.clone());
                 }
             }

@@ -16,8 +16,8 @@ crate::tests![
     synchronous_calls_are_bounded_without_flow_control => "S0-14";
 ];
 
-/// X5: with this `max_credits`, UFC in JGroups 5.5.6 has −1,294,967,296 credits and blocks every
-/// unicast forever, including the join response.
+/// Experiment X5: with this `max_credits`, UFC in JGroups 5.5.6 has −1,294,967,296 credits and
+/// blocks every unicast forever, including the join response.
 fn max_credits_above_32_bit_signed_range_works() {
     const HUGE: u64 = 3_000_000_000;
     let mut c = group(credits(StackPlan::udp(), HUGE, 0.1), &["A", "B"]);
@@ -133,7 +133,7 @@ fn synchronous_calls_are_bounded_without_flow_control() {
         assert!(held[0] + held[1] <= bound + 1_000, "{held:?} at A");
     }
     for s in servers {
-        let queued = lead(&c, Sum::Delivered(s), Sum::Taken(s), since);
+        let queued = lead(&c, ByteTotal::Delivered(s), ByteTotal::Taken(s), since);
         assert!(queued <= CALLERS as u64 * REQUEST, "{queued} at {s}");
     }
     // Each server consumes 100 kB/s, which is 10 requests per second.

@@ -77,16 +77,16 @@ fn queued_messages_do_not_count_as_consumed() {
     for to in [None, Some("B")] {
         post(&mut c, "A", to, 200, 10_000);
     }
-    let arrived = |c: &Cluster| total(c, Sum::Delivered("B"), since);
+    let arrived = |c: &Cluster| total(c, ByteTotal::Delivered("B"), since);
     c.run_for(30 * SECOND);
     assert_eq!(arrived(&c), 2 * MAX, "the maximum of each kind");
     c.consumption("B", Consumption::Rate(100_000));
     c.run_for(3 * SECOND);
     c.consumption("B", Consumption::Stopped);
     c.run_for(20 * SECOND);
-    let taken = total(&c, Sum::Taken("B"), since);
+    let taken = total(&c, ByteTotal::Taken("B"), since);
     assert!((250_000..=300_000).contains(&taken), "{taken}");
-    assert_eq!(lead(&c, Sum::Delivered("B"), Sum::Taken("B"), since), 2 * MAX);
+    assert_eq!(lead(&c, ByteTotal::Delivered("B"), ByteTotal::Taken("B"), since), 2 * MAX);
     assert_eq!(arrived(&c), 2 * MAX + taken, "consumed bytes free as much credit");
 }
 
@@ -141,8 +141,8 @@ fn message_above_max_credits_is_fragmented_or_refused() {
     }
 }
 
-/// X7: JGroups 5.5.6 blocks forever in the second send. It has 300,000 credits left at a threshold
-/// of 200,000, and sends no request.
+/// Experiment X7: JGroups 5.5.6 blocks forever in the second send. It has 300,000 credits left at a
+/// threshold of 200,000, and sends no request.
 fn insufficient_remaining_credit_does_not_deadlock() {
     let plan = credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(2)), MAX, 0.2);
     let mut c = group(plan.without("FRAG2"), &["A", "B"]);
@@ -184,8 +184,8 @@ fn try_send_without_credit_names_the_slow_member() {
     assert_eq!(how, OpResult::Refused(SendRefusal::WouldBlock { by }));
 }
 
-/// X6: with a timeout of 3 s above a stalled MFC, JGroups 5.5.6 returns normally after 5 s although
-/// the receiver has nothing.
+/// Experiment X6: with a timeout of 3 s above a stalled MFC, JGroups 5.5.6 returns normally after 5
+/// s although the receiver has nothing.
 fn sync_send_without_credit_times_out_as_not_sent() {
     let mut c = group(udp(), &["A", "B"]);
     c.consumption("B", Consumption::Stopped);

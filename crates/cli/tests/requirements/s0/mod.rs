@@ -56,10 +56,13 @@ fn tcp(members: usize) -> StackPlan {
 
 /// Starts the named members and waits for the common view.
 fn group(plan: StackPlan, names: &[&str]) -> Cluster {
-    grown(Settings { sampling: None, keep_lines: false, ..Settings::new(1, plan) }, names)
+    group_with_settings(
+        Settings { sampling: None, keep_lines: false, ..Settings::new(1, plan) },
+        names,
+    )
 }
 
-fn grown(settings: Settings, names: &[&str]) -> Cluster {
+fn group_with_settings(settings: Settings, names: &[&str]) -> Cluster {
     let mut c = Cluster::new(settings);
     c.form(names);
     c
@@ -183,7 +186,7 @@ fn transfer(
 
 /// A running total of bytes at a member.
 #[derive(Clone, Copy)]
-enum Sum<'a> {
+enum ByteTotal<'a> {
     /// Payload bytes that flow control admitted.
     Admitted(&'a str),
     /// Payload bytes delivered to the application.
@@ -194,28 +197,29 @@ enum Sum<'a> {
     Granted(&'a str, &'a str),
 }
 
-impl Sum<'_> {
+impl ByteTotal<'_> {
     fn of(self, c: &Cluster, f: &Fact) -> u64 {
         let size = |m: MessageId| c.history().message(m).size as u64;
         let is = |name| f.incarnation.is_some() && f.incarnation == c.incarnation(name);
         match (self, &f.event) {
-            (Sum::Admitted(name), EventKind::Resolved(m, OpResult::Sent)) if is(name) => size(*m),
-            (Sum::Delivered(name), EventKind::Delivered { message, .. }) if is(name) => {
+            (ByteTotal::Admitted(name), EventKind::Resolved(m, OpResult::Sent)) if is(name) => {
+                size(*m)
+            }
+            (ByteTotal::Delivered(name), EventKind::Delivered { message, .. }) if is(name) => {
                 size(*message)
             }
-            (Sum::Taken(name), EventKind::Taken(m)) if is(name) => size(*m),
-            (Sum::Granted(name, peer), EventKind::Trace(Trace::Granted { to, bytes, .. }))
-                if is(name) && *to == id(c, peer) =>
-            {
-                *bytes
-            }
+            (ByteTotal::Taken(name), EventKind::Taken(m)) if is(name) => size(*m),
+            (
+                ByteTotal::Granted(name, peer),
+                EventKind::Trace(Trace::Granted { to, bytes, .. }),
+            ) if is(name) && *to == id(c, peer) => *bytes,
             _ => 0,
         }
     }
 }
 
 /// Returns the maximum by which `ahead` exceeded `behind`, from history index `since` on.
-fn lead(c: &Cluster, ahead: Sum<'_>, behind: Sum<'_>, since: usize) -> u64 {
+fn lead(c: &Cluster, ahead: ByteTotal<'_>, behind: ByteTotal<'_>, since: usize) -> u64 {
     let (mut a, mut b, mut worst) = (0u64, 0u64, 0);
     for f in &c.history().facts[since..] {
         a += ahead.of(c, f);
@@ -226,12 +230,12 @@ fn lead(c: &Cluster, ahead: Sum<'_>, behind: Sum<'_>, since: usize) -> u64 {
 }
 
 /// Returns the value of `sum`, counted from history index `since`.
-fn total(c: &Cluster, sum: Sum<'_>, since: usize) -> u64 {
+fn total(c: &Cluster, sum: ByteTotal<'_>, since: usize) -> u64 {
     c.history().facts[since..].iter().map(|f| sum.of(c, f)).sum()
 }
 
 /// Returns the time at which `sum` reached `bytes`.
-fn reached(c: &Cluster, sum: Sum<'_>, bytes: u64, since: usize) -> Option<Time> {
+fn reached(c: &Cluster, sum: ByteTotal<'_>, bytes: u64, since: usize) -> Option<Time> {
     let mut so_far = 0;
     c.history().facts[since..].iter().find_map(|f| {
         so_far += sum.of(c, f);

@@ -10,7 +10,7 @@ crate::tests![
     send_rate_follows_the_receiver_over_tcp => "S0-15";
     multicast_rate_follows_the_slowest_receiver => "S0-16";
     buffers_of_fast_peers_do_not_let_the_sender_run_ahead => "S0-18";
-    without_flow_control_the_run_away_is_detected => "S0-19";
+    sender_outruns_slow_receiver_without_flow_control => "S0-19";
 ];
 
 /// Consumption rate of the slow member, in bytes per second.
@@ -36,8 +36,8 @@ fn send_rate_follows_the_receiver(plan: StackPlan) {
         assert!(gauge(c, "B", "undelivered_bytes") <= CREDIT + FRAGMENT);
     });
     c.run_for(SECOND);
-    assert!(lead(&c, Sum::Delivered("B"), Sum::Taken("B"), since) <= CREDIT + FRAGMENT);
-    let done = reached(&c, Sum::Taken("B"), bytes, since).expect("all bytes consumed");
+    assert!(lead(&c, ByteTotal::Delivered("B"), ByteTotal::Taken("B"), since) <= CREDIT + FRAGMENT);
+    let done = reached(&c, ByteTotal::Taken("B"), bytes, since).expect("all bytes consumed");
     let rate = bytes as f64 / done.since(began).as_secs_f64();
     assert!((0.95..=1.05).contains(&(rate / RATE as f64)), "{rate} bytes per second");
     assert_eq!([gauge(&c, "A", "xmit_reqs_sent"), gauge(&c, "B", "xmit_reqs_sent")], [0, 0]);
@@ -55,7 +55,7 @@ fn send_rate_follows_the_receiver_over_tcp() {
 }
 
 /// Measurements of a transfer to B, C and the slow D.
-struct Race {
+struct Measurements {
     /// The time at which each had consumed everything, in seconds.
     finish: [f64; 3],
     /// Maximum lead of B over D, in bytes.
@@ -64,38 +64,41 @@ struct Race {
     ahead: u64,
 }
 
-fn race(mut c: Cluster, bytes: u64) -> Race {
+fn measure_transfer(mut c: Cluster, bytes: u64) -> Measurements {
     c.consumption("D", Consumption::Rate(RATE));
     let (since, began) = (now(&c), c.now());
     transfer(&mut c, ("A", None), (bytes / 10_000, 10_000), |_| {});
     let limit = Duration::from_secs_f64(seconds(bytes) * 2.0);
-    assert!(c.run_until(limit, |c| total(c, Sum::Taken("D"), since) == bytes), "D must finish");
+    assert!(
+        c.run_until(limit, |c| total(c, ByteTotal::Taken("D"), since) == bytes),
+        "D must finish"
+    );
     let finish = ["B", "C", "D"].map(|name| {
-        let at = reached(&c, Sum::Taken(name), bytes, since).expect("all bytes consumed");
+        let at = reached(&c, ByteTotal::Taken(name), bytes, since).expect("all bytes consumed");
         at.since(began).as_secs_f64()
     });
-    let lag = lead(&c, Sum::Taken("B"), Sum::Taken("D"), since);
-    let ahead = lead(&c, Sum::Admitted("A"), Sum::Taken("D"), since);
-    Race { finish, lag, ahead }
+    let lag = lead(&c, ByteTotal::Taken("B"), ByteTotal::Taken("D"), since);
+    let ahead = lead(&c, ByteTotal::Admitted("A"), ByteTotal::Taken("D"), since);
+    Measurements { finish, lag, ahead }
 }
 
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
-impl Race {
+impl Measurements {
     /// Returns whether the sender or B got further ahead of D than the credit allows.
-    fn run_away(&self) -> bool {
+    fn exceeded_credit(&self) -> bool {
         self.lag > CREDIT || self.ahead > CREDIT
     }
 }
 
 fn multicast_rate_follows_the_slowest_receiver() {
     let bytes = crate::amount(2_000_000, 100_000_000, "bytes");
-    let race = race(group(credits(StackPlan::udp(), CREDIT, 0.1), &NAMES), bytes);
-    let [b, c, d] = race.finish;
+    let measured = measure_transfer(group(credits(StackPlan::udp(), CREDIT, 0.1), &NAMES), bytes);
+    let [b, c, d] = measured.finish;
     assert!((seconds(bytes)..=seconds(bytes) * 1.05).contains(&d), "D ends after {d} s");
     let earliest = seconds(bytes - CREDIT);
     assert!(b >= earliest && c >= earliest, "B and C end after {b} and {c} s");
-    assert!(!race.run_away(), "lag {}, ahead {}", race.lag, race.ahead);
+    assert!(!measured.exceeded_credit(), "lag {}, ahead {}", measured.lag, measured.ahead);
 }
 
 /// The socket buffers hold four times the credit for each peer, and D's link is slow as well.
@@ -104,18 +107,18 @@ fn buffers_of_fast_peers_do_not_let_the_sender_run_ahead() {
     let plan = credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(4)), CREDIT, 0.1);
     let kernel = Kernel { window: 4 * CREDIT as usize, ..Kernel::default() };
     let settings = Settings { sampling: None, keep_lines: false, kernel, ..Settings::new(1, plan) };
-    let mut c = grown(settings, &NAMES);
+    let mut c = group_with_settings(settings, &NAMES);
     c.set_link("A", "D", Link { bandwidth: Some(2 * RATE), ..Link::lan() });
-    let race = race(c, bytes);
-    assert!(!race.run_away(), "lag {}, ahead {}", race.lag, race.ahead);
-    let d = race.finish[2];
+    let measured = measure_transfer(c, bytes);
+    assert!(!measured.exceeded_credit(), "lag {}, ahead {}", measured.lag, measured.ahead);
+    let d = measured.finish[2];
     assert!((seconds(bytes)..=seconds(bytes) * 1.05).contains(&d), "D ends after {d} s");
 }
 
 /// Negative control: without flow control, the same load must fail the same check.
-fn without_flow_control_the_run_away_is_detected() {
+fn sender_outruns_slow_receiver_without_flow_control() {
     let plan = StackPlan::udp().without("MFC").without("UFC");
-    let race = race(group(plan, &NAMES), 2_000_000);
-    assert!(race.run_away(), "lag {}, ahead {}", race.lag, race.ahead);
-    assert!(race.lag > 1_000_000, "B is far ahead of D: {}", race.lag);
+    let measured = measure_transfer(group(plan, &NAMES), 2_000_000);
+    assert!(measured.exceeded_credit(), "lag {}, ahead {}", measured.lag, measured.ahead);
+    assert!(measured.lag > 1_000_000, "B is far ahead of D: {}", measured.lag);
 }

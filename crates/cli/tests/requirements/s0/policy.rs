@@ -68,7 +68,7 @@ fn member_that_grants_no_credit_is_excluded_and_notified() {
     assert!(NAMES.iter().all(|n| size(&c, n) == 4), "no exclusion before the timeout");
     assert!(c.run_until(5 * SECOND, |c| sent.iter().all(|m| is_sent(c, *m))), "B resumes");
     assert!(["A", "B", "C"].iter().all(|n| size(&c, n) == 3));
-    assert_eq!(total(&c, Sum::Taken("C"), since), 2 * MAX);
+    assert_eq!(total(&c, ByteTotal::Taken("C"), since), 2 * MAX);
     let rejoin_events = |c: &Cluster, of: &str| {
         let incarnation = c.incarnation(of);
         let all = c.history().facts[since..].iter().filter(|f| f.incarnation == incarnation);
@@ -94,7 +94,7 @@ fn a_member_that_is_merely_slow_is_never_excluded() {
     cast(&mut c, "A", 100, 50_000);
     c.run_for(240 * SECOND);
     assert!(NAMES.iter().all(|n| size(&c, n) == 4));
-    assert!(total(&c, Sum::Admitted("A"), since) < 100 * 50_000, "A must still be waiting");
+    assert!(total(&c, ByteTotal::Admitted("A"), since) < 100 * 50_000, "A must still be waiting");
     assert_eq!(gauge(&c, "A", "exclusions_asked"), 0);
 }
 

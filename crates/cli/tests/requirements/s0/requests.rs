@@ -110,7 +110,7 @@ fn credit_requests_grant_nothing_for_unconsumed_bytes() {
     post(&mut c, "A", Some("D"), 60, 50_000);
     c.run_for(60 * SECOND);
     assert!(credit_requests(&c, "A", "D", since).len() >= 20);
-    assert_eq!(total(&c, Sum::Delivered("D"), since), 2 * MAX);
+    assert_eq!(total(&c, ByteTotal::Delivered("D"), since), 2 * MAX);
 }
 
 /// A one-way partition drops everything that B sends and announces. B's credit request is reliable
@@ -129,7 +129,7 @@ fn delayed_credit_request_grants_nothing_for_lost_bytes() {
         }
         // The check covers the whole run, because the first message sent on such a grant would
         // reveal the gap and repair it.
-        let ahead = lead(&c, Sum::Granted("A", "B"), Sum::Taken("A"), since);
+        let ahead = lead(&c, ByteTotal::Granted("A", "B"), ByteTotal::Taken("A"), since);
         assert_eq!(ahead, 0, "granted credit for unconsumed messages");
     }
 }

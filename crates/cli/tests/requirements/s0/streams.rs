@@ -23,9 +23,9 @@ type Directory = Arc<Mutex<Vec<(Uuid, SocketAddr)>>>;
 
 /// A protocol that registers all addresses of the directory and passes each message down.
 #[derive(Debug)]
-struct Shout(Directory);
+struct DirectorySender(Directory);
 
-impl Protocol for Shout {
+impl Protocol for DirectorySender {
     fn spec(&self) -> Spec {
         Spec {
             name: "SHOUT",
@@ -62,7 +62,7 @@ fn connections_open_on_demand_once_per_pair() {
     let addresses = rgroups_sim::cluster::transport_addresses(4);
     let directory = Directory::default();
     let known = directory.clone();
-    let shout = ProtocolConfig::custom("SHOUT", move || Shout(known.clone()));
+    let shout = ProtocolConfig::custom("SHOUT", move || DirectorySender(known.clone()));
     let discovery = TcpPingConfig {
         initial_hosts: addresses.iter().copied().map(Into::into).collect(),
         ..TcpPingConfig::default()
@@ -97,11 +97,11 @@ fn a_slow_consumer_at_the_sender_throttles_it() {
     c.consumption("A", Consumption::Stopped);
     cast(&mut c, "A", 100, 50_000);
     c.run_for(20 * SECOND);
-    assert_eq!(total(&c, Sum::Taken("B"), since), 2 * MAX, "B is limited by A's consumer");
+    assert_eq!(total(&c, ByteTotal::Taken("B"), since), 2 * MAX, "B is limited by A's consumer");
     c.consumption("A", Consumption::Rate(100_000));
     c.run_for(20 * SECOND);
-    assert_eq!(lead(&c, Sum::Taken("B"), Sum::Taken("A"), since), 2 * MAX);
-    let taken = total(&c, Sum::Taken("B"), since);
+    assert_eq!(lead(&c, ByteTotal::Taken("B"), ByteTotal::Taken("A"), since), 2 * MAX);
+    let taken = total(&c, ByteTotal::Taken("B"), since);
     assert!((3 * MAX..=4 * MAX).contains(&taken), "{taken}");
 }
 
@@ -149,12 +149,16 @@ fn paused_member_does_not_block_other_receivers() {
     cast(&mut c, "A", 20, 100_000);
     c.run_for(ms(500));
     for n in ["B", "C"] {
-        assert_eq!(total(&c, Sum::Taken(n), since), MAX, "{n} receives all that the credit covers");
+        assert_eq!(
+            total(&c, ByteTotal::Taken(n), since),
+            MAX,
+            "{n} receives all that the credit covers"
+        );
     }
-    assert_eq!(total(&c, Sum::Admitted("A"), since), MAX);
+    assert_eq!(total(&c, ByteTotal::Admitted("A"), since), MAX);
     let unicast = send(&mut c, "A", Some("B"), 500_000);
     c.run_for(ms(100));
     assert!(delivered(&c, "B").contains(&unicast), "unicasts to B are not blocked");
     c.resume("D");
-    assert!(c.run_until(10 * SECOND, |c| total(c, Sum::Taken("D"), since) == 2 * MAX));
+    assert!(c.run_until(10 * SECOND, |c| total(c, ByteTotal::Taken("D"), since) == 2 * MAX));
 }

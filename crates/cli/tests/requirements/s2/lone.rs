@@ -83,7 +83,7 @@ impl Protocol for ApplicationStub {
 }
 
 /// The member's stack, its virtual clock and its sent messages.
-pub(crate) struct Lone {
+pub(crate) struct IsolatedMember {
     pub(crate) stack: Stack,
     pub(crate) now: Time,
     sent: Vec<wire::Message>,
@@ -91,7 +91,7 @@ pub(crate) struct Lone {
 
 const LAYERS: usize = 4;
 
-impl Lone {
+impl IsolatedMember {
     /// Creates the tagged member `me` of `view`.
     pub(crate) fn new(me: u64, view: &Arc<View>, stable: StableConfig) -> Self {
         Self::with_windows(me, view, stable, &Digest::default())

@@ -24,7 +24,7 @@ fn split() -> Cluster {
     }
     c.run_for(SECOND);
     c.partition(&[&["A", "B"], &["C", "D"]]);
-    let apart = |c: &Cluster| is_whole(c, &["A", "B"]) && is_whole(c, &["C", "D"]);
+    let apart = |c: &Cluster| has_full_view(c, &["A", "B"]) && has_full_view(c, &["C", "D"]);
     assert!(c.run_until(180 * SECOND, apart));
     for (n, times) in [("A", 3), ("B", 5), ("C", 7), ("D", 9)] {
         cast(&mut c, n, times, 500);
@@ -37,7 +37,7 @@ fn split() -> Cluster {
 fn merged() -> Cluster {
     let mut c = split();
     c.heal();
-    assert!(c.run_until(180 * SECOND, |c| is_whole(c, &ALL)));
+    assert!(c.run_until(180 * SECOND, |c| has_full_view(c, &ALL)));
     c.run_for(2 * SECOND);
     c
 }
@@ -88,10 +88,10 @@ fn windows_resume_at_the_senders_seqnos_after_a_merge() {
     }
     c.run_for(3 * SECOND);
     for of in ALL {
-        let own = marks(&c, of, of);
+        let own = digest_entry(&c, of, of);
         assert!(own.delivered >= 15);
         for at in ALL {
-            assert_eq!(marks(&c, at, of), own, "{of} at {at}");
+            assert_eq!(digest_entry(&c, at, of), own, "{of} at {at}");
         }
     }
     for at in ALL {

@@ -47,12 +47,12 @@ pub(crate) fn group(plan: StackPlan, names: &[&str]) -> Cluster {
         c.start(name);
         assert!(c.run_until(20 * SECOND, |c| c.view(name).is_some()), "{name} joins");
     }
-    assert!(c.run_until(60 * SECOND, |c| is_whole(c, names)), "one view");
+    assert!(c.run_until(60 * SECOND, |c| has_full_view(c, names)), "one view");
     c
 }
 
 /// Returns whether each of the named members has a view of `names.len()` members.
-pub(crate) fn is_whole(c: &Cluster, names: &[&str]) -> bool {
+pub(crate) fn has_full_view(c: &Cluster, names: &[&str]) -> bool {
     names.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == names.len()))
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
 }
 
 /// Returns the digest entry of member `at` for sender `of`.
-fn marks(c: &Cluster, at: &str, of: &str) -> SeqnoPair {
+fn digest_entry(c: &Cluster, at: &str, of: &str) -> SeqnoPair {
     let of = id(c, of);
     match c.node(at).expect("the member is running").stack().ask(|reply| Query::DigestOf(of, reply))
     {
@@ -94,7 +94,7 @@ fn kept(c: &Cluster) -> &[Kept] {
 }
 
 /// Returns the names of the sender and the receiver of a captured message.
-fn way(c: &Cluster, k: &Kept) -> (String, String) {
+fn endpoints(c: &Cluster, k: &Kept) -> (String, String) {
     let name = |host| c.names().find(|n| c.host(n) == Some(host)).expect("a host").to_owned();
     (name(k.from), name(k.to))
 }
@@ -119,7 +119,7 @@ fn view_digests(c: &Cluster, kind: GmsKind) -> Vec<(String, String, ViewDigest)>
     let of_kind = kept(c).iter().filter(|k| gms(&k.message).is_some_and(|h| h.kind == kind));
     let with_payload = of_kind.filter_map(|k| {
         let bytes = k.message.body.as_bytes()?.clone();
-        let (from, to) = way(c, k);
+        let (from, to) = endpoints(c, k);
         Some((from, to, ViewDigest::from_bytes(bytes).expect("self-contained")))
     });
     with_payload.collect()

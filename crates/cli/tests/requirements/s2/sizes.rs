@@ -6,7 +6,7 @@
 //! cargo test -p rgroups-cli --features full --test requirements bytes_on_the_wire -- --nocapture
 //! ```
 
-use super::lone::{Lone, tagged, view_of};
+use super::lone::{IsolatedMember, tagged, view_of};
 use super::*;
 use rgroups_core::protocols::stable::StableConfig;
 use rgroups_core::types::attributes::ByteSize;
@@ -30,7 +30,7 @@ fn kind_to(all: &[Message], kind: StableKind, to: u64) -> Option<&Message> {
 }
 
 /// Returns the size of the digest in JGroups' encoding, which includes each member's address.
-fn jgroups(view: &View, pairs: &[SeqnoPair]) -> usize {
+fn jgroups_digest_len(view: &View, pairs: &[SeqnoPair]) -> usize {
     let all: Digest = view.members.iter().copied().zip(pairs.iter().copied()).collect();
     all.to_wire().encoded_len()
 }
@@ -39,8 +39,8 @@ fn jgroups(view: &View, pairs: &[SeqnoPair]) -> usize {
 /// coordinator and one other member are real.
 struct Pair {
     view: std::sync::Arc<View>,
-    coordinator: Lone,
-    member: Lone,
+    coordinator: IsolatedMember,
+    member: IsolatedMember,
     /// The digest entries, which are equal at all members.
     pairs: Vec<SeqnoPair>,
     /// The number and content of the last stability vector.
@@ -65,7 +65,7 @@ impl Pair {
         let pairs: Vec<SeqnoPair> = (1..=n).map(pair).collect();
         let digest: Digest = view.members.iter().copied().zip(pairs.iter().copied()).collect();
         let config = StableConfig { desired_avg_gossip: SECOND, max_bytes: ByteSize(0) };
-        let member = |me| Lone::with_windows(me, &view, config.clone(), &digest);
+        let member = |me| IsolatedMember::with_windows(me, &view, config.clone(), &digest);
         let (coordinator, member) = (member(1), member(2));
         let vector = (0, Vec::new());
         Self { view, coordinator, member, pairs, vector }
@@ -119,7 +119,7 @@ fn bytes_on_the_wire() {
     println!("|---|---|---|---|---|---|---|---|");
     for n in [10, 100, 500, 2_000] {
         let mut pair = Pair::new(n, |m| SENT + (m as i64 * 7_919) % 2_000);
-        let java = jgroups(&pair.view, &pair.pairs);
+        let java = jgroups_digest_len(&pair.view, &pair.pairs);
         let first = pair.round(std::iter::once(3));
         assert!(first.whole_report, "the first report of a view must be complete");
         assert!(first.report as u64 <= 6 * n + 4, "{} for {n} members", first.report);
@@ -147,7 +147,7 @@ fn bytes_on_the_wire() {
 fn vector_of_mostly_equal_entries_is_compact() {
     let odd = |m: u64| m.is_multiple_of(50);
     let mut pair = Pair::new(500, |m| if odd(m) { SENT + m as i64 } else { SENT });
-    let java = jgroups(&pair.view, &pair.pairs);
+    let java = jgroups_digest_len(&pair.view, &pair.pairs);
     let cost = pair.round(std::iter::once(3));
     println!("500 members, 10 of them unlike the rest: {} bytes, JGroups {java}", cost.vector);
     assert!(cost.vector * 100 < java * 15);

@@ -1,7 +1,7 @@
 //! STABLE: the view that reports refer to, the digests that members retain, and the resulting
 //! purges and requests.
 
-use super::lone::{Lone, tagged, view_of};
+use super::lone::{IsolatedMember, tagged, view_of};
 use super::*;
 use rgroups_core::View;
 use rgroups_core::protocols::stable::StableConfig;
@@ -25,7 +25,7 @@ fn a_report_of_the_last_view_is_counted_and_ignored() {
     c.run_for(SECOND / 10);
     c.clear_rules();
     c.start("D");
-    assert!(c.run_until(20 * SECOND, |c| is_whole(c, &["A", "B", "C", "D"])));
+    assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B", "C", "D"])));
     assert!(c.run_until(20 * SECOND, |c| gauge(c, "A", "stable_discarded_view_mismatch") > 0));
     cast(&mut c, "A", 6, 10_000);
     let settled =
@@ -56,7 +56,7 @@ fn message(to: Uuid, kind: StableKind, view: &View, payload: StablePayload) -> M
         .with_header(ProtId::STABLE, Header::Stable(header))
 }
 
-fn volume(bytes: u64) -> StableConfig {
+fn config_with_max_bytes(bytes: u64) -> StableConfig {
     StableConfig { desired_avg_gossip: Duration::ZERO, max_bytes: ByteSize(bytes) }
 }
 
@@ -70,7 +70,7 @@ fn stability_purges_min_delivered_and_requests_max_received() {
         pairs.push(SeqnoPair { delivered, received });
         Changes::full(&pairs)
     };
-    let mut a = Lone::new(1, &view, volume(1_000_000));
+    let mut a = IsolatedMember::new(1, &view, config_with_max_bytes(1_000_000));
     for n in (1..=10).chain([12]) {
         a.arrive_numbered(sender, n);
     }
@@ -85,7 +85,7 @@ fn stability_purges_min_delivered_and_requests_max_received() {
 
     // Member 3 receives the vector twice, and requests the messages that another member had one
     // round earlier.
-    let mut c = Lone::new(3, &view, volume(1_000_000));
+    let mut c = IsolatedMember::new(3, &view, config_with_max_bytes(1_000_000));
     for n in 1..=9 {
         c.arrive_numbered(sender, n);
     }
@@ -124,9 +124,11 @@ fn stability_is_the_most_frequent_use_of_digests() {
         step(&mut c, 60);
     }
     c.partition(&[&["A", "B"], &["C"]]);
-    assert!(c.run_until(120 * SECOND, |c| is_whole(c, &["A", "B"]) && is_whole(c, &["C"])));
+    assert!(
+        c.run_until(120 * SECOND, |c| has_full_view(c, &["A", "B"]) && has_full_view(c, &["C"]))
+    );
     c.heal();
-    assert!(c.run_until(120 * SECOND, |c| is_whole(c, &names)));
+    assert!(c.run_until(120 * SECOND, |c| has_full_view(c, &names)));
     step(&mut c, 600);
     let all = |name: &str| names.iter().map(|n| gauge(&c, n, name)).sum::<u64>();
     let stability = all("whole_reports_sent")
@@ -158,7 +160,7 @@ fn all_reports_refer_to_the_view() {
     for k in all {
         let bytes = k.message.body.as_bytes().expect("a BytesMessage").clone();
         let payload = StablePayload::from_bytes(bytes).expect("a compact payload");
-        let to = way(&c, k).1;
+        let to = endpoints(&c, k).1;
         // Each message is a unicast to a member whose UUID advertises the capability, never a
         // multicast.
         assert_eq!(k.message.dest.as_ref().and_then(|d| d.uuid()), Some(id(&c, &to)));

@@ -5,8 +5,8 @@ use rgroups_core::wire::header::{StateTransferHeader, StateTransferKind};
 use rgroups_sim::history::MessageId;
 
 crate::tests![
-    the_digest_of_a_state_survives_a_join => "S2-5";
-    the_digest_of_a_state_survives_a_leave => "S2-6";
+    state_digest_stays_valid_across_a_join => "S2-5";
+    state_digest_stays_valid_across_a_leave => "S2-6";
     a_state_comes_with_the_names_of_its_members => "S2-12";
 ];
 
@@ -34,7 +34,7 @@ fn contents(c: &Cluster, name: &str) -> Vec<MessageId> {
 }
 
 /// C requests A's state. The response takes three seconds, during which `meanwhile` runs.
-fn state_while(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster {
+fn fetch_state_during(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster {
     let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
     traffic(&mut c, &["A", "B", "C"]);
     c.start_census_keeping(&["STATE_TRANSFER"]);
@@ -42,7 +42,7 @@ fn state_while(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster 
     c.fetch_state("C", Some("A"), 60 * SECOND);
     traffic(&mut c, &["A", "B", "C"]);
     meanwhile(&mut c);
-    assert!(c.run_until(60 * SECOND, |c| is_whole(c, after)), "the view changes");
+    assert!(c.run_until(60 * SECOND, |c| has_full_view(c, after)), "the view changes");
     let state_received = |c: &Cluster| gauge(c, "C", "states_received") > 0;
     assert!(!state_received(&c), "the view must change during the transfer");
     traffic(&mut c, after);
@@ -54,24 +54,24 @@ fn state_while(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster 
 }
 
 /// Asserts that C has the same messages as A, each once, and the same digest.
-fn agree(c: &Cluster, members: &[&str]) {
+fn assert_same_state(c: &Cluster, members: &[&str]) {
     let (a, of_c) = (contents(c, "A"), contents(c, "C"));
     assert!(!a.is_empty() && a.windows(2).all(|w| w[0] != w[1]));
     assert_eq!(of_c, a, "C must have exactly the state and the later messages");
     for of in members {
-        assert_eq!(marks(c, "C", of), marks(c, "A", of), "{of}");
+        assert_eq!(digest_entry(c, "C", of), digest_entry(c, "A", of), "{of}");
     }
 }
 
-fn the_digest_of_a_state_survives_a_join() {
+fn state_digest_stays_valid_across_a_join() {
     let members = ["A", "B", "C", "D"];
-    let c = state_while(|c| c.start("D"), &members);
-    agree(&c, &members);
+    let c = fetch_state_during(|c| c.start("D"), &members);
+    assert_same_state(&c, &members);
 }
 
-fn the_digest_of_a_state_survives_a_leave() {
-    let c = state_while(|c| c.leave("B"), &["A", "C"]);
-    agree(&c, &["A", "C"]);
+fn state_digest_stays_valid_across_a_leave() {
+    let c = fetch_state_during(|c| c.leave("B"), &["A", "C"]);
+    assert_same_state(&c, &["A", "C"]);
     let left = c.history().incarnations.iter().find(|l| l.name == "B").expect("B was a member").id;
     match c
         .node("C")
@@ -85,7 +85,7 @@ fn the_digest_of_a_state_survives_a_leave() {
 }
 
 fn a_state_comes_with_the_names_of_its_members() {
-    let c = state_while(|c| c.start("D"), &["A", "B", "C", "D"]);
+    let c = fetch_state_during(|c| c.start("D"), &["A", "B", "C", "D"]);
     let digests: Vec<_> = kept(&c)
         .iter()
         .filter_map(|k| header(&k.message).filter(|h| h.kind == StateTransferKind::Response))

@@ -7,7 +7,7 @@ use rgroups_core::wire::{
 use rgroups_core::{Digest, ReferenceDigest, View};
 
 crate::tests![
-    a_reference_digest_means_nothing_without_its_view => "S2-7", "S2-19";
+    reference_digest_requires_its_view => "S2-7", "S2-19";
     a_count_that_does_not_fit_the_view_is_a_decode_error => "S2-7", "S2-19";
 ];
 
@@ -17,7 +17,7 @@ fn pair(n: i64) -> SeqnoPair {
 
 /// A reference digest maps seqnos to members only through its view. A full digest lists its
 /// members.
-fn a_reference_digest_means_nothing_without_its_view() {
+fn reference_digest_requires_its_view() {
     let view = view_of(3);
     let full: Digest = (1..=3).map(|n| (tagged(n), pair(n as i64))).collect();
     let reference = ReferenceDigest::of(&view, &full).expect("the digest covers the view");

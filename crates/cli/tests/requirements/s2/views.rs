@@ -18,7 +18,7 @@ fn existing_members_get_the_view_of_a_join_without_a_digest() {
     let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
     c.start_census_keeping(&["GMS"]);
     c.start("D");
-    assert!(c.run_until(20 * SECOND, |c| is_whole(c, &["A", "B", "C", "D"])));
+    assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B", "C", "D"])));
     let views = view_digests(&c, GmsKind::View);
     let to: Vec<&str> = views.iter().map(|(_, to, _)| to.as_str()).collect();
     assert!(["B", "C"].iter().all(|n| to.contains(n)), "{to:?}");
@@ -52,7 +52,7 @@ fn joining_member_starts_at_its_join_digest() {
     };
     traffic(&mut c, 50);
     c.start("D");
-    while !is_whole(&c, &["A", "B", "D"]) {
+    while !has_full_view(&c, &["A", "B", "D"]) {
         assert!(c.now().since(rgroups_core::Time::ZERO) < 120 * SECOND, "D joins");
         traffic(&mut c, 1);
     }
@@ -90,13 +90,15 @@ fn only_merged_views_carry_a_digest() {
     let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
     c.start_census_keeping(&["GMS"]);
     c.leave("C");
-    assert!(c.run_until(20 * SECOND, |c| is_whole(c, &["A", "B"])));
+    assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B"])));
     c.restart("C");
-    assert!(c.run_until(20 * SECOND, |c| is_whole(c, &["A", "B", "C"])));
+    assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B", "C"])));
     c.partition(&[&["A", "B"], &["C"]]);
-    assert!(c.run_until(120 * SECOND, |c| is_whole(c, &["A", "B"]) && is_whole(c, &["C"])));
+    assert!(
+        c.run_until(120 * SECOND, |c| has_full_view(c, &["A", "B"]) && has_full_view(c, &["C"]))
+    );
     c.heal();
-    assert!(c.run_until(120 * SECOND, |c| is_whole(c, &["A", "B", "C"])));
+    assert!(c.run_until(120 * SECOND, |c| has_full_view(c, &["A", "B", "C"])));
     let (mut regular, mut merged) = (0, 0);
     for (_, _, v) in view_digests(&c, GmsKind::View) {
         let is_merge = matches!(&v.view, Some(wire::ViewKind::Full(view)) if view.is_merge());

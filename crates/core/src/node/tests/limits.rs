@@ -8,7 +8,7 @@ use crate::node::mesh::Mesh;
 use crate::node::out::Out;
 use crate::node::{Cast, Closing, Port, RawEvent, RawOp};
 use crate::stack::net::{ConnId, NetEvent, OutFrame, Route};
-use crate::testing::solo::id;
+use crate::testing::test_stack::id;
 use crate::wire::{Body, Frame, FrameBody, Message};
 use crate::{Time, Trace};
 use alloc::vec::Vec;

@@ -5,7 +5,7 @@ use crate::node::{
     Bound, Cast, Closing, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,
 };
 use crate::stack::net::{ConnId, NetEvent, NetOp, OutFrame, Route};
-use crate::testing::solo::{Probe, id};
+use crate::testing::test_stack::{Probe, id};
 use crate::wire::{Body, FrameBody};
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, Event, FailureEvent, Flow, GroupChange, Interests,
@@ -113,7 +113,7 @@ pub(crate) enum Holder {
 #[derive(Debug)]
 struct End {
     holder: Holder,
-    /// The holder's incarnation.
+    /// The incarnation of the member that owns this end.
     incarnation: u32,
     conn: ConnId,
     open: bool,
@@ -355,7 +355,8 @@ impl Net {
         self.arrive(at, Arrival::Stream(stream, end, ev));
     }
 
-    /// Ends the turn of member `i`, performs its network operations, and collects its other output.
+    /// Ends the turn (one event-loop iteration) of member `i`, performs its network operations, and
+    /// collects its other output.
     fn settle(&mut self, i: usize) {
         let now = self.now;
         let Some(node) = &mut self.nodes[i] else { return };

@@ -1,11 +1,11 @@
-//! Tests that message runs are equivalent to individual messages. A cluster multicasts the same
-//! packets and delivers the same messages whether its sends are submitted as runs or one by one,
-//! also under packet loss.
+//! Tests that message runs (consecutive multicasts processed as a unit) are equivalent to
+//! individual messages. A cluster multicasts the same packets and delivers the same messages
+//! whether its sends are submitted as runs or one by one, also under packet loss.
 
 use crate::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;
 use crate::protocols::sequencer::SequencerConfig;
-use crate::testing::solo::id;
+use crate::testing::test_stack::id;
 use crate::types::message_run::{send_of, take_plain};
 use crate::types::{capabilities, send};
 use crate::wire::{Body, Flags, Message};
@@ -18,7 +18,7 @@ use core::time::Duration;
 
 const MEMBERS: usize = 3;
 
-/// The way in which the sends of a turn are submitted.
+/// The way in which the sends of a turn (one event-loop iteration) are submitted.
 #[derive(Clone, Copy, PartialEq)]
 enum Submit {
     InRuns,

@@ -560,7 +560,8 @@ impl Protocol for Admission {
         self.shut(cx);
     }
 
-    /// Passes a run down as a unit if each of its messages would be passed down immediately.
+    /// Passes a run (consecutive multicasts) down as a unit if each of its messages would be passed
+    /// down immediately.
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let key = (To::All, false);
         let open = self.state == State::Open && cx.group().view.is_some();

@@ -24,10 +24,10 @@ fn cluster(credit: u64) -> Cluster {
 
 #[test]
 fn nothing_is_sent_before_the_first_view_or_after_leaving() {
-    use crate::testing::solo::Solo;
+    use crate::testing::test_stack::TestStack;
     let layers = [Box::new(Admission::new(AdmissionConfig::default())) as Box<dyn Protocol>].into();
-    let mut s = Solo::topped(1, tagged(1), layers);
-    let refused = |s: &mut Solo| {
+    let mut s = TestStack::without_top_probe(1, tagged(1), layers);
+    let refused = |s: &mut TestStack| {
         s.send(small(), Some(OpId(1)));
         s.app_events().into_iter().any(|ev| {
             let closed = crate::OpResult::Refused(SendRefusal::Closed);
@@ -53,9 +53,9 @@ fn send_to_non_member_is_refused() {
 
 #[test]
 fn synchronous_send_requires_rsvp() {
-    use crate::testing::solo::Solo;
+    use crate::testing::test_stack::TestStack;
     let layers = [Box::new(Admission::new(AdmissionConfig::default())) as Box<dyn Protocol>].into();
-    let mut s = Solo::topped(1, tagged(1), layers);
+    let mut s = TestStack::without_top_probe(1, tagged(1), layers);
     s.install(alloc::sync::Arc::new(crate::View::new(1, tagged(1), [tagged(1)])));
     let sync = send::AckOptions { level: crate::SyncLevel::OnDeliver, timeout: None, to: None };
     let send = send::SendRequest {

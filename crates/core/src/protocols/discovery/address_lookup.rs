@@ -67,7 +67,7 @@ impl AddressLookup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     #[test]
     fn address_is_requested_five_times() {

@@ -211,14 +211,14 @@ impl Protocol for FdAll3 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{Solo, id, view};
+    use crate::testing::test_stack::{TestStack, id, view};
     use alloc::boxed::Box;
     use core::time::Duration;
 
-    fn member(me: u64) -> Solo {
+    fn member(me: u64) -> TestStack {
         let config =
             FdAll3Config { timeout: Duration::from_secs(4), interval: Duration::from_secs(1) };
-        let mut s = Solo::new(me, [Box::new(FdAll3::new(config)) as Box<dyn Protocol>].into());
+        let mut s = TestStack::new(me, [Box::new(FdAll3::new(config)) as Box<dyn Protocol>].into());
         s.install(view(1, &[1, 2, 3]));
         s.above.lock().unwrap().clear();
         s
@@ -232,7 +232,7 @@ mod tests {
         m.with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::XmitRsp(7)))
     }
 
-    fn suspected(s: &Solo) -> Vec<Uuid> {
+    fn suspected(s: &TestStack) -> Vec<Uuid> {
         let seen = s.above.lock().unwrap();
         let mut all: Vec<Uuid> = seen
             .iter()
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn only_prospective_coordinator_reports() {
+    fn only_prospective_coordinator_reports_suspects() {
         let mut s = member(2);
         for _ in 0..6 {
             s.run(Duration::from_secs(1));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_member_reports_coordinator_and_others_together() {
+    fn successor_suspects_coordinator_and_others_in_one_event() {
         let mut s = member(2);
         s.run(Duration::from_millis(5100));
         let seen = s.above.lock().unwrap();

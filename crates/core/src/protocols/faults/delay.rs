@@ -121,12 +121,12 @@ impl Protocol for Delay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::Solo;
+    use crate::testing::test_stack::TestStack;
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
-    fn member(config: DelayConfig) -> Solo {
-        Solo::new(1, [Box::new(Delay::new(config)) as Box<dyn Protocol>].into())
+    fn member(config: DelayConfig) -> TestStack {
+        TestStack::new(1, [Box::new(Delay::new(config)) as Box<dyn Protocol>].into())
     }
 
     fn ms(n: u64) -> Duration {

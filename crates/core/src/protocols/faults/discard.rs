@@ -85,12 +85,12 @@ impl Protocol for Discard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::Solo;
+    use crate::testing::test_stack::TestStack;
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
-    fn member(config: DiscardConfig) -> Solo {
-        Solo::new(1, [Box::new(Discard::new(config)) as Box<dyn Protocol>].into())
+    fn member(config: DiscardConfig) -> TestStack {
+        TestStack::new(1, [Box::new(Discard::new(config)) as Box<dyn Protocol>].into())
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Drop {
     }
 
     /// Returns whether to drop `m`, and counts it if so.
-    fn hits(&mut self, up: bool, m: &Message) -> bool {
+    fn should_drop(&mut self, up: bool, m: &Message) -> bool {
         let names = if up { &self.config.up } else { &self.config.down };
         let limit = u64::from(self.config.times);
         let hit = names.any(m) && (limit == 0 || self.dropped < limit);
@@ -81,7 +81,7 @@ impl Protocol for Drop {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        if !self.hits(false, msg) {
+        if !self.should_drop(false, msg) {
             return Flow::Pass;
         }
         // As with loss in the network, the send itself succeeds.
@@ -98,7 +98,7 @@ impl Protocol for Drop {
             return;
         }
         batch.retain(|m| {
-            let hit = self.hits(true, m);
+            let hit = self.should_drop(true, m);
             if hit {
                 cx.drop_from_peer(DropReason::Injected, Some(src));
             }
@@ -114,7 +114,7 @@ impl Protocol for Drop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::Solo;
+    use crate::testing::test_stack::TestStack;
     use crate::wire::header::{RsvpHeader, RsvpKind};
     use crate::wire::{Body, Header, Message as WireMessage};
     use alloc::boxed::Box;
@@ -134,7 +134,7 @@ mod tests {
         let names = ProtocolNames::parse("rsvp, GMS").expect("known protocol names");
         assert_eq!(names.show(), "RSVP,GMS");
         let config = DropConfig { up: names.clone(), down: names, times: 3 };
-        let mut s = Solo::new(1, [Box::new(Drop::new(config)) as Box<dyn Protocol>].into());
+        let mut s = TestStack::new(1, [Box::new(Drop::new(config)) as Box<dyn Protocol>].into());
         s.arrive_all(2, [marked(), plain(), marked()]);
         assert_eq!(s.delivered().len(), 1);
         s.send(marked(), Some(crate::OpId(1)));

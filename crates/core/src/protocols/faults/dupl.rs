@@ -78,7 +78,7 @@ impl Protocol for Dupl {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{Solo, id};
+    use crate::testing::test_stack::{TestStack, id};
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
@@ -90,7 +90,7 @@ mod tests {
             copy_unicast_msgs: false,
             ..DuplConfig::default()
         };
-        let mut s = Solo::new(1, [Box::new(Dupl::new(config)) as Box<dyn Protocol>].into());
+        let mut s = TestStack::new(1, [Box::new(Dupl::new(config)) as Box<dyn Protocol>].into());
         s.arrive(2, WireMessage::multicast(Body::bytes(&b"x"[..])));
         assert_eq!(s.delivered().len(), 3);
         s.arrive(2, WireMessage::unicast(id(1), Body::bytes(&b"x"[..])));

@@ -123,12 +123,12 @@ impl Protocol for Shuffle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{Solo, id};
+    use crate::testing::test_stack::{TestStack, id};
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
-    fn member(config: ShuffleConfig) -> Solo {
-        Solo::new(1, [Box::new(Shuffle::new(config)) as Box<dyn Protocol>].into())
+    fn member(config: ShuffleConfig) -> TestStack {
+        TestStack::new(1, [Box::new(Shuffle::new(config)) as Box<dyn Protocol>].into())
     }
 
     fn numbers(n: u8) -> impl Iterator<Item = WireMessage> {

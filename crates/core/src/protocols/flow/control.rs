@@ -5,10 +5,10 @@
 //! the blocking members.
 
 use super::credits::Account;
-use super::grants::multicasts_wait;
+use super::grants::are_multicasts_held;
 use super::send_queue::{Class, SendQueue, Waiting};
 use super::slow_receivers::{REMIND, SlowReceivers};
-use super::{FlowSettings, RefusedWhole, SlowMember, fragment_of};
+use super::{FlowSettings, FragmentRefusal, SlowMember, fragment_of};
 use crate::protocols::stable::stability_blockers;
 use crate::stack::query::{CreditAccount, Outstanding, SendCapacity};
 use crate::stack::trace::Admitted;
@@ -29,7 +29,8 @@ const REPORT_AFTER: Duration = Duration::from_secs(1);
 /// Timer for credit requests, `Blocked` events and exclusions.
 const TICK: TimerKey = TimerKey(0);
 
-/// Timer for checking again how much a JGroups member has acknowledged.
+/// Timer for recomputing a claim: the bytes that a JGroups member has received and not granted
+/// back.
 const RECHECK_CLAIM: TimerKey = TimerKey(2);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -54,7 +55,7 @@ pub struct FlowControl {
     epoch: u32,
     /// Whether too many of this member's multicasts are unstable, which pauses the multicast queue.
     pub(super) window_full: bool,
-    pub(super) refused: RefusedWhole,
+    pub(super) refused: FragmentRefusal,
     /// The exclusion deadlines, if the policy is `exclude`.
     pub(super) slow_receivers: Option<SlowReceivers>,
     pub(super) counters: Counters,
@@ -118,7 +119,7 @@ impl Protocol for FlowControl {
         if self.refused.discard_if_refused(msg, cx) {
             return Flow::Stop;
         }
-        let (length, limit) = (msg.length() as u64, self.settings.terms.max);
+        let (length, limit) = (msg.length() as u64, self.settings.limits.max);
         // This applies even if no account would be charged: a later fragment might have to wait for
         // credit that can never suffice.
         if length > limit {
@@ -137,7 +138,7 @@ impl Protocol for FlowControl {
             return Flow::Pass;
         }
         if msg.hints.contains(Hints::DONT_BLOCK) {
-            let mut by = self.limiters(dest, loops, length, cx.local());
+            let mut by = self.members_lacking_credit(dest, loops, length, cx.local());
             self.add_stability_blockers(dest, &mut by, cx);
             self.refused.refuse(msg, SendRefusal::WouldBlock { by }, cx);
             return Flow::Stop;
@@ -151,7 +152,7 @@ impl Protocol for FlowControl {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        self.take_batch(batch, cx);
+        self.receive_batch(batch, cx);
     }
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
@@ -161,17 +162,19 @@ impl Protocol for FlowControl {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Up, Event::Membership(MembershipEvent::View(v))) => self.install(v, cx),
+            (Dir::Up, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
             (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full }))
                 if self.pool == Pool::Multicast =>
             {
                 self.window_full = *full;
                 if !full {
-                    self.pump(None, cx);
+                    self.send_queued(None, cx);
                 }
             }
             (Dir::Down, Event::Flow(FlowEvent::CallsPending(true))) => self.overdraw_all(cx),
-            (Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))) => self.share_out(*bytes, cx),
+            (Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))) => {
+                self.divide_socket_buffer(*bytes, cx)
+            }
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
                 self.withdraw(*op, *cause, cx)
             }
@@ -184,7 +187,7 @@ impl Protocol for FlowControl {
         match key {
             RESYNC => return self.resynchronise(cx),
             REVIEW => return self.review_shares(cx),
-            RECHECK_CLAIM => return self.pump_all(cx),
+            RECHECK_CLAIM => return self.send_all_queued(cx),
             REMIND => return self.remind_again(cx),
             _ => {}
         }
@@ -192,21 +195,21 @@ impl Protocol for FlowControl {
         for dest in queues {
             for class in Class::ALL {
                 let Some(queue) = self.queues.get_mut(&dest) else { continue };
-                if queue.ask_at(class).is_some_and(|at| at <= cx.now) {
-                    queue.asked(class, self.settings.max_block_time);
-                    if self.ask(dest, Some(class), cx) {
-                        self.pump(dest, cx);
+                if queue.request_at(class).is_some_and(|at| at <= cx.now) {
+                    queue.schedule_next_request(class, self.settings.max_block_time);
+                    if self.request_missing_credit(dest, Some(class), cx) {
+                        self.send_queued(dest, cx);
                     }
                 }
             }
-            self.report(dest, cx);
+            self.report_blocked(dest, cx);
         }
         self.exclude_slow_receivers(cx);
         self.rearm(cx);
     }
 
     fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
-        self.settle(consumed, cx);
+        self.handle_consumed(consumed, cx);
     }
 
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
@@ -250,9 +253,12 @@ impl Protocol for FlowControl {
         out("exclusions_asked", c.exclusions_asked);
         out("waiting_bytes", self.waiting_bytes);
         out("waiting_messages", self.waiting_messages);
-        out("unconsumed_bytes", sum(|a| a.inc.unconsumed()));
-        out("overdraft_bytes", sum(|a| a.inc.overdraft()));
-        out("lowest_credit", self.accounts.values().map(|a| a.out.balance()).min().unwrap_or(0));
+        out("unconsumed_bytes", sum(|a| a.incoming.unconsumed()));
+        out("overdraft_bytes", sum(|a| a.incoming.overdraft()));
+        out(
+            "lowest_credit",
+            self.accounts.values().map(|a| a.outgoing.balance()).min().unwrap_or(0),
+        );
     }
 }
 
@@ -276,7 +282,7 @@ impl FlowControl {
             waiting_messages: 0,
             epoch: 0,
             window_full: false,
-            refused: RefusedWhole::default(),
+            refused: FragmentRefusal::default(),
             slow_receivers: SlowReceivers::new(&settings),
             counters: Counters::default(),
         }
@@ -293,12 +299,12 @@ impl FlowControl {
         let length = msg.length() as u64;
         let block_time = self.settings.max_block_time;
         let queue = self.queues.entry(dest).or_default();
-        let begins = queue.is_empty();
+        let was_empty = queue.is_empty();
         let is_head = queue.head(class).is_none();
         queue.push(class, msg, length, cx.now, block_time);
         self.waiting_bytes += length;
         self.waiting_messages += 1;
-        if begins {
+        if was_empty {
             self.counters.blockings += 1;
             let pool = self.pool;
             let local = cx.local();
@@ -306,29 +312,29 @@ impl FlowControl {
         }
         // A message behind a head changes neither releases nor requests.
         if is_head {
-            self.pump(dest, cx);
+            self.send_queued(dest, cx);
         }
     }
 
     /// Sends the queued messages that have credit, and requests the missing credit.
-    pub(super) fn pump(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
+    pub(super) fn send_queued(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         while self.queues.contains_key(&dest) {
-            self.release(dest, cx);
-            if !self.ask(dest, None, cx) {
+            self.send_covered(dest, cx);
+            if !self.request_missing_credit(dest, None, cx) {
                 break;
             }
         }
         self.rearm(cx);
     }
 
-    pub(super) fn pump_all(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn send_all_queued(&mut self, cx: &mut Cx<'_>) {
         let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
         for dest in queues {
-            self.pump(dest, cx);
+            self.send_queued(dest, cx);
         }
     }
 
-    fn release(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
+    fn send_covered(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
         let local = cx.local();
         let mut moved = false;
@@ -337,7 +343,7 @@ impl FlowControl {
             let Some(w) = queue.take(class, cx.now, self.settings.max_block_time) else { break };
             self.spend(dest, loops_back(&w), w.length, local);
             trace_admitted(&w.msg, cx);
-            self.forget(&w);
+            self.uncount_queued(&w);
             cx.send_down(w.msg);
             moved = true;
         }
@@ -358,7 +364,7 @@ impl FlowControl {
         }
     }
 
-    pub(super) fn forget(&mut self, w: &Waiting) {
+    pub(super) fn uncount_queued(&mut self, w: &Waiting) {
         self.waiting_bytes -= w.length;
         self.waiting_messages -= 1;
     }
@@ -383,7 +389,7 @@ impl FlowControl {
 
     fn fits(&self, dest: Option<Uuid>, loops: bool, length: u64, cx: &Cx<'_>) -> bool {
         let paused = self.window_full && dest.is_none();
-        let has_credit = |(_, a): (_, &Account)| a.out.balance() >= a.cost(length);
+        let has_credit = |(_, a): (_, &Account)| a.outgoing.balance() >= a.cost(length);
         !paused && self.targets(dest, loops, cx.local()).all(has_credit)
     }
 
@@ -401,7 +407,7 @@ impl FlowControl {
     }
 
     /// Returns the members whose credit does not cover a message of `length` bytes.
-    pub(super) fn limiters(
+    pub(super) fn members_lacking_credit(
         &self,
         dest: Option<Uuid>,
         loops: bool,
@@ -409,7 +415,7 @@ impl FlowControl {
         local: Uuid,
     ) -> Vec<Uuid> {
         self.targets(dest, loops, local)
-            .filter(|(_, a)| a.out.balance() < a.cost(length))
+            .filter(|(_, a)| a.outgoing.balance() < a.cost(length))
             .map(|(m, _)| m)
             .collect()
     }
@@ -417,7 +423,7 @@ impl FlowControl {
     fn spend(&mut self, dest: Option<Uuid>, loops: bool, length: u64, local: Uuid) {
         let charge = |a: &mut Account| {
             let cost = a.cost(length);
-            a.out.spend(cost);
+            a.outgoing.spend(cost);
         };
         match dest {
             Some(d) => self.accounts.get_mut(&d).into_iter().for_each(charge),
@@ -446,7 +452,7 @@ impl FlowControl {
     /// Returns the members that block this queue: their credit does not cover its heads.
     pub(super) fn blockers(&self, dest: Option<Uuid>, local: Uuid) -> Vec<Uuid> {
         self.targets(dest, true, local)
-            .filter(|(m, a)| a.out.balance() < self.heads_cost(dest, *m, a, local))
+            .filter(|(m, a)| a.outgoing.balance() < self.heads_cost(dest, *m, a, local))
             .map(|(m, _)| m)
             .collect()
     }
@@ -459,11 +465,16 @@ impl FlowControl {
     /// Requests credit from the members that block this queue: from all of them if the head of
     /// class `due` has waited for `max_block_time`, otherwise only from those that cannot know of
     /// the wait. Returns whether this member granted credit to itself.
-    fn ask(&mut self, dest: Option<Uuid>, due: Option<Class>, cx: &mut Cx<'_>) -> bool {
+    fn request_missing_credit(
+        &mut self,
+        dest: Option<Uuid>,
+        due: Option<Class>,
+        cx: &mut Cx<'_>,
+    ) -> bool {
         let local = cx.local();
         // Admitted multicasts have not been sent yet, so a request would look like proof of lost
         // credit.
-        if dest.is_none() && multicasts_wait(cx) {
+        if dest.is_none() && are_multicasts_held(cx) {
             return false;
         }
         let mut granted_to_self = false;
@@ -472,9 +483,9 @@ impl FlowControl {
             let Some(a) = self.accounts.get(&m) else { continue };
             let need = self.heads_cost(dest, m, a, local);
             let claim = self.claim(m, cx);
-            let terms = self.settings.terms;
+            let limits = self.settings.limits;
             let Some(a) = self.accounts.get_mut(&m) else { continue };
-            let Some(bytes) = a.out.request(need, due.is_some(), claim, &terms) else {
+            let Some(bytes) = a.outgoing.request(need, due.is_some(), claim, &limits) else {
                 if claim.is_some() && cx.armed(RECHECK_CLAIM).is_none() {
                     cx.arm(RECHECK_CLAIM, cx.now + CLAIM_INTERVAL);
                 }
@@ -494,12 +505,12 @@ impl FlowControl {
     }
 
     /// Emits `Blocked` once for each head that has waited for [`REPORT_AFTER`].
-    fn report(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
+    fn report_blocked(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let mut by = self.blockers(dest, cx.local());
         self.add_stability_blockers(dest, &mut by, cx);
         let Some(queue) = self.queues.get_mut(&dest) else { return };
         for class in Class::ALL {
-            let unowned_reported = queue.reported_unowned;
+            let already_reported = queue.reported_without_op;
             let Some(w) = queue.head_mut(class) else { continue };
             if w.reported || w.head_since + REPORT_AFTER > cx.now {
                 continue;
@@ -507,9 +518,9 @@ impl FlowControl {
             w.reported = true;
             let (op, since) = (w.msg.token.as_ref().and_then(|t| t.op()), w.head_since);
             if op.is_none() {
-                queue.reported_unowned = true;
+                queue.reported_without_op = true;
             }
-            if op.is_some() || !unowned_reported {
+            if op.is_some() || !already_reported {
                 cx.notify_app(AppEvent::Blocked { op, by: by.clone(), since });
             }
         }
@@ -518,10 +529,10 @@ impl FlowControl {
     fn rearm(&mut self, cx: &mut Cx<'_>) {
         self.update_exclusion_deadlines(cx);
         let due = |queue: &SendQueue| {
-            let asks = Class::ALL.into_iter().filter_map(|c| queue.ask_at(c));
+            let requests = Class::ALL.into_iter().filter_map(|c| queue.request_at(c));
             let reports =
                 queue.heads().filter(|w| !w.reported).map(|w| w.head_since + REPORT_AFTER);
-            asks.chain(reports).min()
+            requests.chain(reports).min()
         };
         let excluded = self.slow_receivers.as_ref().and_then(SlowReceivers::next);
         match self.queues.values().filter_map(due).chain(excluded).min() {
@@ -533,7 +544,7 @@ impl FlowControl {
 
     /// Opens accounts for joining members and closes those of departed members. After a merge, an
     /// account is reset unless both members were together in every subgroup that contains either.
-    fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         self.accounts.retain(|m, _| view.contains(*m) && view.together(local, *m));
         self.accounts.values_mut().for_each(Account::enter_view);
@@ -544,7 +555,7 @@ impl FlowControl {
             if !self.accounts.contains_key(&m) {
                 self.epoch = self.epoch.wrapping_add(1);
                 let floored = capabilities::is_rgroups(local) && capabilities::is_rgroups(m);
-                let account = Account::new(&self.settings.terms, self.epoch, floored);
+                let account = Account::new(&self.settings.limits, self.epoch, floored);
                 self.accounts.insert(m, account);
             }
         }
@@ -553,8 +564,8 @@ impl FlowControl {
         for dest in gone {
             self.refuse_queue(Some(dest), &SendRefusal::NotMember(dest), cx);
         }
-        self.refuse_bound(cx);
-        self.pump_all(cx);
+        self.refuse_view_bound(cx);
+        self.send_all_queued(cx);
     }
 }
 
@@ -590,24 +601,24 @@ impl FlowControl {
     /// Divides an overrun socket buffer of `bytes` among all members, including this one, whose
     /// multicasts arrive there too. JGroups members keep their full credit, because they would wait
     /// for `max_block_time` before each request.
-    pub(super) fn share_out(&mut self, bytes: u64, cx: &mut Cx<'_>) {
+    pub(super) fn divide_socket_buffer(&mut self, bytes: u64, cx: &mut Cx<'_>) {
         let share = (bytes / self.accounts.len().max(1) as u64).max(MIN_SHARE);
         for (_, a) in self
             .accounts
             .iter_mut()
             .filter(|(m, _)| **m != cx.local() && capabilities::is_rgroups(**m))
         {
-            a.inc.confine(share, cx.now + SHARE_DURATION, &self.settings.terms);
+            a.incoming.limit_to_share(share, cx.now + SHARE_DURATION, &self.settings.limits);
         }
         self.review_later(cx);
     }
 
     pub(super) fn review_shares(&mut self, cx: &mut Cx<'_>) {
-        let terms = &self.settings.terms;
+        let limits = &self.settings.limits;
         let grants: Vec<(Uuid, Option<u64>)> = self
             .accounts
             .iter_mut()
-            .map(|(m, a)| (*m, a.inc.review_share(cx.now, terms)))
+            .map(|(m, a)| (*m, a.incoming.review_share(cx.now, limits)))
             .collect();
         for (m, grant) in grants {
             self.grant(m, grant, cx);
@@ -616,7 +627,9 @@ impl FlowControl {
     }
 
     fn review_later(&self, cx: &mut Cx<'_>) {
-        if cx.armed(REVIEW).is_none() && self.accounts.values().any(|a| a.inc.is_confined()) {
+        if cx.armed(REVIEW).is_none()
+            && self.accounts.values().any(|a| a.incoming.has_share_limit())
+        {
             cx.arm(REVIEW, cx.now + REVIEW_INTERVAL);
         }
     }
@@ -625,15 +638,15 @@ impl FlowControl {
 // Removal of queued messages without sending them: at a view change, or when their operation ends.
 impl FlowControl {
     /// Refuses the queued messages that were valid only in the previous view.
-    pub(super) fn refuse_bound(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn refuse_view_bound(&mut self, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
         let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
         for dest in queues {
             let Some(mut queue) = self.queues.remove(&dest) else { continue };
-            let taken = queue.take_bound(cx.now, self.settings.max_block_time);
+            let taken = queue.take_view_bound(cx.now, self.settings.max_block_time);
             self.put_back(dest, queue, cx);
             for mut w in taken {
-                self.forget(&w);
+                self.uncount_queued(&w);
                 cx.discard(&mut w.msg, SendRefusal::WouldBlock { by: Vec::new() });
             }
         }
@@ -647,7 +660,7 @@ impl FlowControl {
         let Some(mut queue) = self.queues.remove(&dest) else { return };
         let all: Vec<Waiting> = queue.take_all().collect();
         for mut w in all {
-            self.forget(&w);
+            self.uncount_queued(&w);
             cx.discard(&mut w.msg, why.clone());
         }
         self.put_back(dest, queue, cx);
@@ -667,12 +680,12 @@ impl FlowControl {
             self.put_back(dest, queue, cx);
             let any = !taken.is_empty();
             for mut w in taken {
-                self.forget(&w);
+                self.uncount_queued(&w);
                 let why = cause.refusal(|| by.clone());
                 cx.discard(&mut w.msg, why);
             }
             if any {
-                self.pump(dest, cx);
+                self.send_queued(dest, cx);
             }
         }
         if was_full && !self.is_full() {
@@ -694,7 +707,7 @@ impl FlowControl {
         let queue = self.queues.get(&dest);
         let (mut credit, mut lacking) = (u64::MAX, Vec::new());
         self.targets(dest, true, local).for_each(|(member, account)| {
-            let balance = account.out.balance();
+            let balance = account.outgoing.balance();
             credit = credit.min(balance);
             if balance < account.cost(length) {
                 lacking.push(member);
@@ -724,13 +737,13 @@ impl FlowControl {
         let heads = self.heads_cost(dest, peer, a, local);
         CreditAccount {
             peer,
-            balance: a.out.balance(),
-            shown: a.out.balance() as i64 - heads as i64,
+            balance: a.outgoing.balance(),
+            shown: a.outgoing.balance() as i64 - heads as i64,
             waiting: waiting.map(|w| a.cost(w.length)).sum(),
-            unconsumed: a.inc.unconsumed(),
-            ungranted: a.inc.ungranted(),
-            max: self.settings.terms.max,
-            charged: a.out.charged(),
+            unconsumed: a.incoming.unconsumed(),
+            ungranted: a.incoming.ungranted(),
+            max: self.settings.limits.max,
+            charged: a.outgoing.charged(),
         }
     }
 }

@@ -3,6 +3,9 @@
 //! Invariant: the sender's `balance`, the bytes in flight, and the receiver's unconsumed and
 //! ungranted bytes add up to the maximum credit plus the overdraft. This module sends nothing: its
 //! methods return the amount to request or grant, and the layer sends the message (decision 008).
+//!
+//! The *overdraft* is credit granted ahead of consumption while a local operation is waiting, so
+//! that applications that send from their receive loops do not deadlock.
 
 use crate::Time;
 use core::time::Duration;
@@ -13,7 +16,7 @@ pub(super) const COST_FLOOR: u64 = 128;
 
 /// The parameters that all accounts of a layer share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Terms {
+pub(super) struct CreditLimits {
     /// Credit of a new account, in bytes.
     pub(super) max: u64,
     /// The sender's remaining credit, in bytes, at which a receiver grants again.
@@ -22,7 +25,7 @@ pub(super) struct Terms {
     pub(super) lenient: bool,
 }
 
-impl Terms {
+impl CreditLimits {
     /// Returns the number of consumed bytes at which a receiver grants without a request.
     fn threshold(&self) -> u64 {
         self.max.saturating_sub(self.min).max(1)
@@ -36,44 +39,44 @@ pub(super) struct Account {
     pub(super) epoch: u32,
     floor: u64,
     /// The send side.
-    pub(super) out: Outgoing,
+    pub(super) outgoing: Outgoing,
     /// The receive side.
-    pub(super) inc: Incoming,
+    pub(super) incoming: Incoming,
     /// Whether the peer has acknowledged this member's credit requests.
-    pub(super) requests: Transit,
+    pub(super) requests: AckState,
 }
 
 impl Account {
     /// Creates an account with full credit. `floored` is true if both ends are rgroups members.
-    pub(super) fn new(terms: &Terms, epoch: u32, floored: bool) -> Self {
+    pub(super) fn new(limits: &CreditLimits, epoch: u32, floored: bool) -> Self {
         Self {
             epoch,
-            requests: Transit::Arrived,
+            requests: AckState::Arrived,
             floor: if floored { COST_FLOOR } else { 0 },
-            out: Outgoing {
-                balance: terms.max,
+            outgoing: Outgoing {
+                balance: limits.max,
                 charged: 0,
-                asked: 0,
-                eager: false,
+                requested_bytes: 0,
+                requests_eagerly: false,
                 grants_unconditionally: !floored,
             },
-            inc: Incoming {
+            incoming: Incoming {
                 unconsumed: 0,
                 ungranted: 0,
                 overdraft: 0,
                 pending: None,
-                learned: None,
+                learned_threshold: None,
                 share: None,
                 last_grant: None,
-                grants: Transit::Arrived,
+                grants: AckState::Arrived,
             },
         }
     }
 
     /// Resets the state learned from requests when the account continues in a new view.
     pub(super) fn enter_view(&mut self) {
-        self.out.eager = false;
-        self.inc.learned = None;
+        self.outgoing.requests_eagerly = false;
+        self.incoming.learned_threshold = None;
     }
 
     /// Returns the cost of a message with `length` bytes of payload.
@@ -89,10 +92,10 @@ pub(super) struct Outgoing {
     /// Total cost of all messages sent.
     charged: u64,
     /// Bytes requested and not yet granted; 0 if no request is pending.
-    asked: u64,
+    requested_bytes: u64,
     /// Set once a request was granted in full. The peer's unprompted grants come too late for this
     /// sender, so credit is requested as soon as a message blocks.
-    eager: bool,
+    requests_eagerly: bool,
     /// Set for a JGroups peer, which grants any requested amount regardless of consumption.
     grants_unconditionally: bool,
 }
@@ -111,8 +114,8 @@ impl Outgoing {
     }
 
     /// Returns whether a credit request is pending.
-    pub(super) fn is_asked(&self) -> bool {
-        self.asked > 0
+    pub(super) fn has_pending_request(&self) -> bool {
+        self.requested_bytes > 0
     }
 
     /// Returns the total cost of the messages sent since the account was opened.
@@ -121,21 +124,21 @@ impl Outgoing {
     }
 
     /// Adds a grant. The balance is capped at the maximum, even if grants are duplicated.
-    pub(super) fn credit(&mut self, amount: u64, terms: &Terms) {
-        self.balance = self.balance.saturating_add(amount).min(terms.max);
-        if self.asked > 0 {
-            self.asked = self.asked.saturating_sub(amount);
-            self.eager |= self.asked == 0;
+    pub(super) fn credit(&mut self, amount: u64, limits: &CreditLimits) {
+        self.balance = self.balance.saturating_add(amount).min(limits.max);
+        if self.requested_bytes > 0 {
+            self.requested_bytes = self.requested_bytes.saturating_sub(amount);
+            self.requests_eagerly |= self.requested_bytes == 0;
         } else if self.grants_unconditionally {
             // The grant was unprompted, so this sender can reach the peer's threshold.
-            self.eager = false;
+            self.requests_eagerly = false;
         }
     }
 
     /// Returns whether the peer grants too late and would grant any request. Such a peer is asked
     /// for no more than it has certainly received.
     pub(super) fn needs_claim(&self) -> bool {
-        self.grants_unconditionally && self.eager && self.asked == 0
+        self.grants_unconditionally && self.requests_eagerly && self.requested_bytes == 0
     }
 
     /// Returns the amount to request now, if any, when the queue heads cost `need`.
@@ -149,17 +152,17 @@ impl Outgoing {
         need: u64,
         due: bool,
         claim: Option<u64>,
-        terms: &Terms,
+        limits: &CreditLimits,
     ) -> Option<u64> {
         let shortfall = need.checked_sub(self.balance).filter(|n| *n > 0)?;
-        let unnoticed = self.balance > terms.min;
-        let late = self.eager && claim.is_none_or(|taken| taken >= shortfall);
-        let at_once = self.asked == 0 && (late || unnoticed);
+        let below_grant_threshold = self.balance > limits.min;
+        let late = self.requests_eagerly && claim.is_none_or(|taken| taken >= shortfall);
+        let at_once = self.requested_bytes == 0 && (late || below_grant_threshold);
         if !(due || at_once) {
             return None;
         }
-        self.asked = claim.unwrap_or(0).max(shortfall);
-        Some(self.asked)
+        self.requested_bytes = claim.unwrap_or(0).max(shortfall);
+        Some(self.requested_bytes)
     }
 }
 
@@ -172,11 +175,11 @@ pub(super) struct Incoming {
     overdraft: u64,
     pending: Option<PendingRequest>,
     /// A lower grant threshold, learned from a request.
-    learned: Option<u64>,
+    learned_threshold: Option<u64>,
     share: Option<Share>,
     last_grant: Option<Time>,
     /// Whether the peer has acknowledged this member's grants.
-    pub(super) grants: Transit,
+    pub(super) grants: AckState,
 }
 
 /// The part of a socket buffer that one sender may fill (decision 046).
@@ -197,17 +200,17 @@ struct PendingRequest {
     remaining: u64,
     /// Whether a part was granted. The remainder is then granted at once.
     partly_granted: bool,
-    proof: Proof,
+    evidence: LossEvidence,
 }
 
 /// Whether a request proves that the two sides of the account disagree.
 ///
-/// It does if it did not cross a grant (none was sent in the preceding [`QUIET`] and none is in
-/// flight) and did not overtake data (nothing arrives in the following [`QUIET`]).
+/// It does if it did not cross a grant (none was sent in the preceding [`QUIET_PERIOD`] and none is
+/// in flight) and did not overtake data (nothing arrives in the following [`QUIET_PERIOD`]).
 #[derive(Clone, Copy, Debug)]
-enum Proof {
-    /// The request proves nothing.
-    Nothing,
+enum LossEvidence {
+    /// The request is no evidence of lost credit.
+    Inconclusive,
     /// The peer has not acknowledged a grant. The request is checked again at this time.
     GrantInFlight(Time),
     /// The request becomes proof at this time, unless data arrives or credit is granted first.
@@ -215,7 +218,7 @@ enum Proof {
 }
 
 /// The longest default interval between retransmission requests.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// The interval at which an inconclusive request is checked again.
 const RECHECK: Duration = Duration::from_millis(500);
@@ -223,33 +226,33 @@ const RECHECK: Duration = Duration::from_millis(500);
 /// Tracks the acknowledgement of grants or of requests, which a one-way partition delays for as
 /// long as it lasts. While a grant is in flight, the peer requests credit that was already granted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Transit {
+pub(super) enum AckState {
     /// The peer has acknowledged all of them.
     #[default]
     Arrived,
     /// One was sent, and its seqno is not known yet.
-    Unmarked,
+    SeqnoUnknown,
     /// All have arrived once the peer acknowledges this seqno.
-    Upto(i64),
+    AwaitingAck(i64),
 }
 
-impl Transit {
+impl AckState {
     /// Updates the state and returns whether all have arrived. `connection` holds the highest
     /// acknowledged and the highest sent seqno of the connection to the peer, if there is one.
     pub(super) fn poll(&mut self, connection: Option<(i64, i64)>) -> bool {
         *self = match (*self, connection) {
-            (Transit::Unmarked, Some((_, sent))) => Transit::Upto(sent),
+            (AckState::SeqnoUnknown, Some((_, sent))) => AckState::AwaitingAck(sent),
             (same, Some(_)) => same,
             // Messages in flight are lost with the connection.
-            (_, None) => Transit::Arrived,
+            (_, None) => AckState::Arrived,
         };
-        if let (Transit::Upto(n), Some((acknowledged, sent))) = (*self, connection) {
+        if let (AckState::AwaitingAck(n), Some((acknowledged, sent))) = (*self, connection) {
             // If `sent < n`, the connection has been replaced.
             if acknowledged >= n || sent < n {
-                *self = Transit::Arrived;
+                *self = AckState::Arrived;
             }
         }
-        *self == Transit::Arrived
+        *self == AckState::Arrived
     }
 }
 
@@ -276,47 +279,47 @@ impl Incoming {
             share.used = true;
         }
         if let Some(p) = &mut self.pending {
-            p.proof = Proof::Nothing;
+            p.evidence = LossEvidence::Inconclusive;
         }
     }
 
     /// Records consumed bytes, and returns the amount to grant now, if any.
-    pub(super) fn consumed(&mut self, bytes: u64, now: Time, terms: &Terms) -> Option<u64> {
+    pub(super) fn consumed(&mut self, bytes: u64, now: Time, limits: &CreditLimits) -> Option<u64> {
         let bytes = bytes.min(self.unconsumed);
         self.unconsumed -= bytes;
         let repaid = bytes.min(self.overdraft);
         self.overdraft -= repaid;
         self.ungranted += bytes - repaid;
         let wanted = match self.pending {
-            Some(p) if p.partly_granted => p.remaining.min(self.threshold(terms)),
+            Some(p) if p.partly_granted => p.remaining.min(self.threshold(limits)),
             Some(_) => 1,
-            None if self.share.is_some() => return self.refill_share(now, terms),
-            None => self.threshold(terms),
+            None if self.share.is_some() => return self.refill_share(now, limits),
+            None => self.threshold(limits),
         };
         (self.ungranted >= wanted).then(|| self.grant(0, now))
     }
 
     /// Limits the peer's credit plus its data in flight to `bytes`, until `until`.
-    pub(super) fn confine(&mut self, bytes: u64, until: Time, terms: &Terms) {
+    pub(super) fn limit_to_share(&mut self, bytes: u64, until: Time, limits: &CreditLimits) {
         let used = self.share.is_none_or(|s| s.used);
         self.share =
-            terms.max.checked_sub(bytes).map(|withheld| Share { bytes, withheld, until, used });
+            limits.max.checked_sub(bytes).map(|withheld| Share { bytes, withheld, until, used });
     }
 
-    pub(super) fn is_confined(&self) -> bool {
+    pub(super) fn has_share_limit(&self) -> bool {
         self.share.is_some()
     }
 
     /// Lifts the limit if it has expired or the peer is silent, because the peer may need more than
     /// its share without requesting it. Returns the amount to grant now, if any.
-    pub(super) fn review_share(&mut self, now: Time, terms: &Terms) -> Option<u64> {
+    pub(super) fn review_share(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
         self.share.take_if(|s| !core::mem::take(&mut s.used) || now >= s.until)?;
-        self.consumed(0, now, terms)
+        self.consumed(0, now, limits)
     }
 
     /// Returns the amount to grant to a confined peer now that data has left the socket buffer.
-    pub(super) fn refill_share(&mut self, now: Time, terms: &Terms) -> Option<u64> {
-        let wanted = (self.share?.bytes / 2).min(self.threshold(terms));
+    pub(super) fn refill_share(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
+        let wanted = (self.share?.bytes / 2).min(self.threshold(limits));
         (self.grantable() >= wanted).then(|| self.grant(0, now))
     }
 
@@ -327,14 +330,19 @@ impl Incoming {
         let Some(share) = self.share else { return self.ungranted };
         let free =
             (self.unconsumed + self.ungranted).saturating_sub(self.overdraft + share.withheld);
-        let asked = self.pending.map_or(0, |p| p.remaining.max(share.bytes / 2));
-        self.ungranted.min(free.max(asked))
+        let requested_bytes = self.pending.map_or(0, |p| p.remaining.max(share.bytes / 2));
+        self.ungranted.min(free.max(requested_bytes))
     }
 
     /// Handles a request for `amount` bytes, and returns the amount to grant now, if any.
-    pub(super) fn requested(&mut self, amount: u64, now: Time, terms: &Terms) -> Option<u64> {
-        let amount = amount.min(terms.max);
-        if terms.lenient {
+    pub(super) fn requested(
+        &mut self,
+        amount: u64,
+        now: Time,
+        limits: &CreditLimits,
+    ) -> Option<u64> {
+        let amount = amount.min(limits.max);
+        if limits.lenient {
             self.ungranted = self.ungranted.saturating_sub(amount);
             return Some(amount);
         }
@@ -342,46 +350,48 @@ impl Incoming {
         // Even all received data would not reach the threshold: the sender has a smaller maximum,
         // or a large message at the head of its queue. A lower threshold saves it the next request.
         // If the threshold was reachable, the request merely came early.
-        if available > 0 && available + self.unconsumed < self.threshold(terms) {
-            self.learned = Some((available / 2).max(1));
+        if available > 0 && available + self.unconsumed < self.threshold(limits) {
+            self.learned_threshold = Some((available / 2).max(1));
         }
-        let crosses = self.last_grant.is_some_and(|at| now.since(at) < QUIET);
-        let waits = self.pending.map(|p| p.proof);
-        let proof = match (self.unconsumed == 0 && !crosses, self.grants, waits) {
-            (false, _, _) => Proof::Nothing,
+        let crosses = self.last_grant.is_some_and(|at| now.since(at) < QUIET_PERIOD);
+        let previous_proof = self.pending.map(|p| p.evidence);
+        let evidence = match (self.unconsumed == 0 && !crosses, self.grants, previous_proof) {
+            (false, _, _) => LossEvidence::Inconclusive,
             // Keep the deadline, so that frequent requests do not postpone it indefinitely.
-            (true, _, Some(same @ (Proof::At(_) | Proof::GrantInFlight(_)))) => same,
-            (true, Transit::Arrived, _) => Proof::At(now + QUIET),
-            (true, Transit::Unmarked | Transit::Upto(_), _) => Proof::GrantInFlight(now + RECHECK),
+            (true, _, Some(same @ (LossEvidence::At(_) | LossEvidence::GrantInFlight(_)))) => same,
+            (true, AckState::Arrived, _) => LossEvidence::At(now + QUIET_PERIOD),
+            (true, AckState::SeqnoUnknown | AckState::AwaitingAck(_), _) => {
+                LossEvidence::GrantInFlight(now + RECHECK)
+            }
         };
-        self.pending = Some(PendingRequest { remaining: amount, partly_granted: false, proof });
+        self.pending = Some(PendingRequest { remaining: amount, partly_granted: false, evidence });
         (available > 0).then(|| self.grant(0, now))
     }
 
     /// Returns when the pending request must be checked again.
     pub(super) fn resync_at(&self) -> Option<Time> {
-        match self.pending?.proof {
-            Proof::Nothing => None,
-            Proof::GrantInFlight(at) | Proof::At(at) => Some(at),
+        match self.pending?.evidence {
+            LossEvidence::Inconclusive => None,
+            LossEvidence::GrantInFlight(at) | LossEvidence::At(at) => Some(at),
         }
     }
 
     /// Returns whether the pending request proves that the two sides disagree. Call it at
     /// [`Incoming::resync_at`]. `gap` means that an earlier message of the peer is still missing.
-    pub(super) fn proves(&mut self, gap: bool, now: Time) -> bool {
-        let arrived = self.grants == Transit::Arrived;
+    pub(super) fn confirms_lost_credit(&mut self, gap: bool, now: Time) -> bool {
+        let arrived = self.grants == AckState::Arrived;
         let Some(p) = &mut self.pending else { return false };
-        let (proves, next) = match p.proof {
-            Proof::Nothing => (false, Proof::Nothing),
-            Proof::GrantInFlight(_) | Proof::At(_) if !arrived => {
-                (false, Proof::GrantInFlight(now + RECHECK))
+        let (confirms_lost_credit, next) = match p.evidence {
+            LossEvidence::Inconclusive => (false, LossEvidence::Inconclusive),
+            LossEvidence::GrantInFlight(_) | LossEvidence::At(_) if !arrived => {
+                (false, LossEvidence::GrantInFlight(now + RECHECK))
             }
-            Proof::GrantInFlight(_) => (false, Proof::At(now + QUIET)),
-            Proof::At(_) if gap => (false, Proof::At(now + RECHECK)),
-            proof @ Proof::At(_) => (true, proof),
+            LossEvidence::GrantInFlight(_) => (false, LossEvidence::At(now + QUIET_PERIOD)),
+            LossEvidence::At(_) if gap => (false, LossEvidence::At(now + RECHECK)),
+            evidence @ LossEvidence::At(_) => (true, evidence),
         };
-        p.proof = next;
-        proves
+        p.evidence = next;
+        confirms_lost_credit
     }
 
     /// Grants the pending request of a peer that lacks credit although none of its data is buffered
@@ -394,9 +404,9 @@ impl Incoming {
     }
 
     /// Grants the pending request as overdraft. Used while a local operation is waiting.
-    pub(super) fn overdraw_pending(&mut self, now: Time, terms: &Terms) -> Option<u64> {
+    pub(super) fn overdraw_pending(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
         let remaining = self.pending?.remaining;
-        let ahead = self.overdraw(remaining.saturating_sub(self.ungranted), terms);
+        let ahead = self.overdraw(remaining.saturating_sub(self.ungranted), limits);
         (self.ungranted + ahead > 0).then(|| self.grant(ahead, now))
     }
 
@@ -405,9 +415,9 @@ impl Incoming {
     /// The overdraft is limited to one maximum per sender, and to the data that has arrived. Data
     /// in flight counts once it arrives; the sender would discard excess credit, which could then
     /// never be repaid.
-    fn overdraw(&mut self, shortfall: u64, terms: &Terms) -> u64 {
+    fn overdraw(&mut self, shortfall: u64, limits: &CreditLimits) -> u64 {
         let buffered = self.unconsumed.saturating_sub(self.overdraft);
-        let ahead = shortfall.min(buffered).min(terms.max.saturating_sub(self.overdraft));
+        let ahead = shortfall.min(buffered).min(limits.max.saturating_sub(self.overdraft));
         self.overdraft += ahead;
         ahead
     }
@@ -422,13 +432,13 @@ impl Incoming {
             (remaining > 0).then_some(PendingRequest {
                 remaining,
                 partly_granted: true,
-                proof: Proof::Nothing,
+                evidence: LossEvidence::Inconclusive,
             })
         });
         amount
     }
 
-    fn threshold(&self, terms: &Terms) -> u64 {
-        self.learned.map_or(terms.threshold(), |l| l.min(terms.threshold()))
+    fn threshold(&self, limits: &CreditLimits) -> u64 {
+        self.learned_threshold.map_or(limits.threshold(), |l| l.min(limits.threshold()))
     }
 }

@@ -2,7 +2,7 @@
 //! and handles credit requests.
 
 use super::control::{FlowControl, RESYNC};
-use super::credits::{Account, Transit};
+use super::credits::{Account, AckState};
 use crate::stack::query::{WindowGauge, WindowKind};
 use crate::types::batch::Marks;
 use crate::types::capabilities;
@@ -12,9 +12,9 @@ use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Query, Receipt, Trac
 use alloc::vec::Vec;
 
 impl FlowControl {
-    pub(super) fn take_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+    pub(super) fn receive_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if batch.marks().meets(Marks::of(self.id)) {
-            self.take_control(batch, cx);
+            self.handle_credit_messages(batch, cx);
         }
         if batch.multicast == (self.pool == Pool::Multicast) {
             self.count(batch, cx);
@@ -43,33 +43,33 @@ impl FlowControl {
             if cost == 0 {
                 continue;
             }
-            account.inc.arrived(cost);
+            account.incoming.arrived(cost);
             cx.trace(|| Trace::Counted { from: src, pool, bytes: length });
             let bytes = u32::try_from(cost).unwrap_or(u32::MAX);
             m.receipt = Receipt { pool, epoch: account.epoch, bytes, ..m.receipt };
         }
         if absorbed > 0 {
-            account.inc.arrived(absorbed);
-            let grant = account.inc.consumed(absorbed, now, &self.settings.terms);
+            account.incoming.arrived(absorbed);
+            let grant = account.incoming.consumed(absorbed, now, &self.settings.limits);
             if self.grant(src, grant, cx) {
-                self.pump(self.queue_of(src), cx);
+                self.send_queued(self.queue_of(src), cx);
             }
         }
-        self.counted(src, cx);
+        self.grant_on_arrival(src, cx);
     }
 
     /// Makes the grants that an arrival from `src` permits before consumption: a refill of its
     /// share, or an overdraft.
-    pub(super) fn counted(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn grant_on_arrival(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         let account = self.accounts.get_mut(&src);
-        let grant = account.and_then(|a| a.inc.refill_share(cx.now, &self.settings.terms));
+        let grant = account.and_then(|a| a.incoming.refill_share(cx.now, &self.settings.limits));
         self.grant(src, grant, cx);
         if cx.group().calls_pending {
             self.overdraw(src, cx);
         }
     }
 
-    pub(super) fn settle(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
+    pub(super) fn handle_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
         if consumed.pool != self.pool {
             return;
         }
@@ -77,9 +77,9 @@ impl FlowControl {
         if account.epoch != consumed.epoch {
             return;
         }
-        let grant = account.inc.consumed(consumed.bytes, cx.now, &self.settings.terms);
+        let grant = account.incoming.consumed(consumed.bytes, cx.now, &self.settings.limits);
         if self.grant(consumed.from, grant, cx) {
-            self.pump(self.queue_of(cx.local()), cx);
+            self.send_queued(self.queue_of(cx.local()), cx);
         }
     }
 
@@ -94,9 +94,9 @@ impl FlowControl {
 
     fn overdraw(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
-        let grant = a.inc.overdraw_pending(cx.now, &self.settings.terms);
+        let grant = a.incoming.overdraw_pending(cx.now, &self.settings.limits);
         if self.grant(m, grant, cx) {
-            self.pump(self.queue_of(m), cx);
+            self.send_queued(self.queue_of(m), cx);
         }
     }
 
@@ -111,7 +111,7 @@ impl FlowControl {
             return true;
         }
         if let Some(a) = self.accounts.get_mut(&m) {
-            a.inc.grants = Transit::Unmarked;
+            a.incoming.grants = AckState::SeqnoUnknown;
         }
         self.send_control(m, FcHeader::Replenish, bytes, cx);
         #[cfg(feature = "mutants")]
@@ -126,7 +126,7 @@ impl FlowControl {
         cx.trace(|| Trace::Credited { from, pool, bytes });
         self.counters.grants_received += 1;
         if let Some(a) = self.accounts.get_mut(&from) {
-            a.out.credit(bytes, &self.settings.terms);
+            a.outgoing.credit(bytes, &self.settings.limits);
         }
         if let Some(d) = &mut self.slow_receivers {
             d.restart(from, cx.now);
@@ -138,8 +138,8 @@ impl FlowControl {
     /// acknowledged, but stability bounds the outstanding ones (`FlowEvent::OwnWindow`), so all
     /// that were sent count.
     pub(super) fn claim(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
-        let a = self.accounts.get(&m).filter(|a| a.out.needs_claim())?;
-        let used = self.settings.terms.max.saturating_sub(a.out.balance());
+        let a = self.accounts.get(&m).filter(|a| a.outgoing.needs_claim())?;
+        let used = self.settings.limits.max.saturating_sub(a.outgoing.balance());
         let open = match self.pool {
             Pool::Unicast => windows(cx)
                 .find(|w| w.peer == m && w.kind == WindowKind::UnicastSend)
@@ -158,7 +158,7 @@ impl FlowControl {
             return self.handle_request(m, bytes, cx);
         }
         if let Some(a) = self.accounts.get_mut(&m) {
-            a.requests = Transit::Unmarked;
+            a.requests = AckState::SeqnoUnknown;
         }
         self.send_control(m, FcHeader::CreditRequest, bytes, cx);
         false
@@ -168,9 +168,9 @@ impl FlowControl {
         let ahead = cx.group().calls_pending;
         self.poll_grants(from, cx);
         let Some(a) = self.accounts.get_mut(&from) else { return false };
-        let terms = &self.settings.terms;
-        let consumed = a.inc.requested(bytes, cx.now, terms);
-        let ahead = if ahead { a.inc.overdraw_pending(cx.now, terms) } else { None };
+        let limits = &self.settings.limits;
+        let consumed = a.incoming.requested(bytes, cx.now, limits);
+        let ahead = if ahead { a.incoming.overdraw_pending(cx.now, limits) } else { None };
         self.await_resync(from, cx);
         let total = consumed.unwrap_or(0) + ahead.unwrap_or(0);
         self.grant(from, (total > 0).then_some(total), cx)
@@ -178,29 +178,31 @@ impl FlowControl {
 
     /// Arms the timer for the time at which a pending request may prove a lost grant.
     fn await_resync(&mut self, from: Uuid, cx: &mut Cx<'_>) {
-        let Some(at) = self.accounts.get(&from).and_then(|a| a.inc.resync_at()) else { return };
+        let Some(at) = self.accounts.get(&from).and_then(|a| a.incoming.resync_at()) else {
+            return;
+        };
         if cx.armed(RESYNC).is_none_or(|armed| at < armed) {
             cx.arm(RESYNC, at);
         }
     }
 
     pub(super) fn resynchronise(&mut self, cx: &mut Cx<'_>) {
-        let due = |a: &Account| a.inc.resync_at().is_some_and(|at| at <= cx.now);
+        let due = |a: &Account| a.incoming.resync_at().is_some_and(|at| at <= cx.now);
         let due: Vec<Uuid> =
             self.accounts.iter().filter(|(_, a)| due(a)).map(|(m, _)| *m).collect();
         for m in due {
             self.poll_grants(m, cx);
-            let gap = self.may_arrive(m, cx);
+            let gap = self.has_undelivered(m, cx);
             let Some(a) = self.accounts.get_mut(&m) else { continue };
-            if !a.inc.proves(gap, cx.now) {
+            if !a.incoming.confirms_lost_credit(gap, cx.now) {
                 continue;
             }
-            let grant = a.inc.resynchronise(cx.now);
+            let grant = a.incoming.resynchronise(cx.now);
             if self.grant(m, grant, cx) {
-                self.pump(self.queue_of(m), cx);
+                self.send_queued(self.queue_of(m), cx);
             }
         }
-        let next = self.accounts.values().filter_map(|a| a.inc.resync_at()).min();
+        let next = self.accounts.values().filter_map(|a| a.incoming.resync_at()).min();
         if let Some(at) = next {
             cx.arm(RESYNC, at);
         }
@@ -209,18 +211,20 @@ impl FlowControl {
     /// Checks whether `m` has acknowledged the grants in flight.
     fn poll_grants(&mut self, m: Uuid, cx: &Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
-        if a.inc.grants == Transit::Arrived {
+        if a.incoming.grants == AckState::Arrived {
             return;
         }
-        a.inc.grants.poll(connection(m, cx));
+        a.incoming.grants.poll(connection(m, cx));
     }
 
     /// Returns whether messages of `from` are still held by a gap or a view change. Fragments in
     /// reassembly are no reason to wait: unsettled ones count as unconsumed, and a sender that
     /// lacks credit for the rest of a message would block indefinitely.
-    fn may_arrive(&self, from: Uuid, cx: &Cx<'_>) -> bool {
+    fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
-            Pool::Multicast | Pool::Exempt | Pool::Ordered if multicasts_wait(cx) => return true,
+            Pool::Multicast | Pool::Exempt | Pool::Ordered if are_multicasts_held(cx) => {
+                return true;
+            }
             Pool::Multicast | Pool::Exempt | Pool::Ordered => WindowKind::Multicast,
             Pool::Unicast => WindowKind::UnicastReceive,
         };
@@ -236,7 +240,7 @@ impl FlowControl {
         cx.send_down(msg);
     }
 
-    fn take_control(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+    fn handle_credit_messages(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
         let mut taken: Vec<(FcHeader, i64)> = Vec::new();
         let mut malformed = 0;
@@ -260,7 +264,7 @@ impl FlowControl {
             match kind {
                 FcHeader::Replenish => {
                     self.credit(from, n.unsigned_abs(), cx);
-                    self.pump(self.queue_of(from), cx);
+                    self.send_queued(self.queue_of(from), cx);
                 }
                 FcHeader::CreditRequest => {
                     self.counters.requests_received += 1;
@@ -273,7 +277,7 @@ impl FlowControl {
 
 /// Returns whether this member's admitted multicasts, and those received from others, are held for
 /// a view change.
-pub(super) fn multicasts_wait(cx: &Cx<'_>) -> bool {
+pub(super) fn are_multicasts_held(cx: &Cx<'_>) -> bool {
     cx.ask_below(|reply| Query::MulticastsBlocked(reply)).unwrap_or(false)
 }
 

@@ -23,7 +23,7 @@ use crate::{Cx, Message, Pool, SendRefusal, wire};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
-use credits::Terms;
+use credits::CreditLimits;
 
 /// How a receiver responds to a credit request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl AttrValue for SlowMember {
 #[derive(Clone, Copy, Debug)]
 pub struct FlowSettings {
     pool: Pool,
-    terms: Terms,
+    limits: CreditLimits,
     max_block_time: Duration,
     max_blocked: u64,
     max_blocked_messages: u64,
@@ -212,7 +212,7 @@ macro_rules! flow_config {
                 let slow_timeout = c.effective_slow_timeout();
                 FlowSettings {
                     pool: Pool::$pool,
-                    terms: Terms {
+                    limits: CreditLimits {
                         max: c.max_credits.0,
                         min: c.effective_min_credits(),
                         lenient: c.credit_requests == CreditRequests::Java,
@@ -234,9 +234,9 @@ flow_config!(UfcConfig, "UFC", Unicast, "Flow control of unicasts (`UFC`).");
 /// Refuses all fragments of a message once its first fragment is refused. Holds the id of the last
 /// refused message while more of its fragments may follow.
 #[derive(Debug, Default)]
-pub(crate) struct RefusedWhole(Option<i64>);
+pub(crate) struct FragmentRefusal(Option<i64>);
 
-impl RefusedWhole {
+impl FragmentRefusal {
     /// Refuses an unfragmented message or a first fragment.
     pub(crate) fn refuse(&mut self, msg: &mut Message, why: SendRefusal, cx: &mut Cx<'_>) {
         self.0 = fragment_of(msg).map(|(id, _)| id);

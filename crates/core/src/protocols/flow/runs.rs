@@ -1,6 +1,6 @@
-//! Flow control for message runs, which are charged and counted as a unit.
+//! Flow control for message runs: consecutive multicasts that are charged and counted as a unit.
 
-use super::RefusedWhole;
+use super::FragmentRefusal;
 use super::control::FlowControl;
 use super::credits::{Account, COST_FLOOR};
 use crate::stack::trace::Admitted;
@@ -14,19 +14,19 @@ impl FlowControl {
         if self.accounts.is_empty() {
             return RunFlow::Pass;
         }
-        let enters = !self.queues.contains_key(&None) && !self.window_full;
+        let queue_open = !self.queues.contains_key(&None) && !self.window_full;
         // Accounts differ only in their cost floor, so two sums cover all of them.
-        let (bare, floored) = (run.cost(0), run.cost(COST_FLOOR));
-        let cost = |a: &Account| if a.cost(0) == 0 { bare } else { floored };
-        let covers = |a: &Account| a.out.balance() >= cost(a);
-        if !enters || !self.accounts.values().all(covers) {
+        let (unfloored, floored) = (run.cost(0), run.cost(COST_FLOOR));
+        let cost = |a: &Account| if a.cost(0) == 0 { unfloored } else { floored };
+        let covers = |a: &Account| a.outgoing.balance() >= cost(a);
+        if !queue_open || !self.accounts.values().all(covers) {
             return RunFlow::Split;
         }
         // A run contains no fragments.
-        self.refused = RefusedWhole::default();
+        self.refused = FragmentRefusal::default();
         for a in self.accounts.values_mut() {
             let cost = cost(a);
-            a.out.spend(cost);
+            a.outgoing.spend(cost);
         }
         let header = (run.order == message_run::Order::Wrapped).then_some(ProtId::SEQUENCER);
         cx.trace_all(run.payloads.iter().map(|payload| {
@@ -45,12 +45,12 @@ impl FlowControl {
     pub(super) fn count_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) {
         let Some(account) = self.accounts.get_mut(&run.src) else { return };
         let floor = account.cost(0);
-        account.inc.arrived(run.cost(floor));
+        account.incoming.arrived(run.cost(floor));
         run.account =
             message_run::Account { pool: self.pool, epoch: account.epoch, floor, ..run.account };
         let (from, pool) = (run.src, self.pool);
         let lengths = run.payloads.iter().map(|payload| payload.len() as u64);
         cx.trace_all(lengths.map(|bytes| Trace::Counted { from, pool, bytes }));
-        self.counted(run.src, cx);
+        self.grant_on_arrival(run.src, cx);
     }
 }

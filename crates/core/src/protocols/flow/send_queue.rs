@@ -50,13 +50,13 @@ impl Waiting {
 struct Queue {
     list: VecDeque<Waiting>,
     /// When credit for the head is next requested.
-    ask_at: Time,
+    request_at: Time,
 }
 
 impl Queue {
     /// Starts the wait of the new head, if there is one.
     fn new_head(&mut self, now: Time, block_time: Duration) {
-        self.ask_at = now + block_time;
+        self.request_at = now + block_time;
         if let Some(head) = self.list.front_mut() {
             head.head_since = now;
         }
@@ -74,7 +74,7 @@ pub(super) struct SendQueue {
     /// When the queue became blocked; meaningless while it is empty.
     pub(super) blocked_since: Time,
     /// Whether a message without an operation was reported. That happens once per blocking.
-    pub(super) reported_unowned: bool,
+    pub(super) reported_without_op: bool,
 }
 
 impl SendQueue {
@@ -110,7 +110,7 @@ impl SendQueue {
     ) {
         if self.is_empty() {
             self.blocked_since = now;
-            self.reported_unowned = false;
+            self.reported_without_op = false;
         }
         self.arrivals += 1;
         let arrival = self.arrivals;
@@ -181,13 +181,13 @@ impl SendQueue {
     }
 
     /// Returns when credit for the head of a class is next requested.
-    pub(super) fn ask_at(&self, class: Class) -> Option<Time> {
-        self.head(class).map(|_| self.queue(class).ask_at)
+    pub(super) fn request_at(&self, class: Class) -> Option<Time> {
+        self.head(class).map(|_| self.queue(class).request_at)
     }
 
     /// Schedules the next credit request `block_time` after the last one.
-    pub(super) fn asked(&mut self, class: Class, block_time: Duration) {
-        self.queue_mut(class).ask_at += block_time;
+    pub(super) fn schedule_next_request(&mut self, class: Class, block_time: Duration) {
+        self.queue_mut(class).request_at += block_time;
     }
 
     /// Removes the message of operation `op`. If its first fragment is still queued, all its
@@ -198,10 +198,12 @@ impl SendQueue {
             let queue = self.queue_mut(class);
             let of_op = |w: &Waiting| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
             let Some(first) = queue.list.iter().position(of_op) else { continue };
-            let group = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
-            let whole = group(&queue.list[first]);
+            let message_id = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
+            let fragmented_id = message_id(&queue.list[first]);
             let rest = queue.list.iter().skip(first + 1);
-            let siblings = rest.take_while(|w| whole.is_some() && group(w) == whole).count();
+            let siblings = rest
+                .take_while(|w| fragmented_id.is_some() && message_id(w) == fragmented_id)
+                .count();
             out.extend(queue.list.drain(first..=first + siblings));
             if first == 0 {
                 queue.new_head(now, block_time);
@@ -214,15 +216,16 @@ impl SendQueue {
     }
 
     /// Removes the messages that are valid only in the current view.
-    pub(super) fn take_bound(&mut self, now: Time, block_time: Duration) -> Vec<Waiting> {
-        let bound = |w: &Waiting| w.msg.hints.contains(Hints::IN_THIS_VIEW);
+    pub(super) fn take_view_bound(&mut self, now: Time, block_time: Duration) -> Vec<Waiting> {
+        let is_view_bound = |w: &Waiting| w.msg.hints.contains(Hints::IN_THIS_VIEW);
         let mut out = Vec::new();
         for class in Class::ALL {
             let queue = self.queue_mut(class);
-            let head_goes = queue.list.front().is_some_and(bound);
-            let (gone, stays) = core::mem::take(&mut queue.list).into_iter().partition(bound);
+            let removes_head = queue.list.front().is_some_and(is_view_bound);
+            let (gone, stays) =
+                core::mem::take(&mut queue.list).into_iter().partition(is_view_bound);
             queue.list = stays;
-            if head_goes {
+            if removes_head {
                 queue.new_head(now, block_time);
                 if class == Class::Regular {
                     self.overtaken = 0;

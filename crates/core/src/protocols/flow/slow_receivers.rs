@@ -6,7 +6,7 @@
 //! the coordinator is asked to exclude it.
 
 use super::control::FlowControl;
-use super::credits::Transit;
+use super::credits::AckState;
 use super::grants::connection;
 use super::{FlowSettings, SlowMember};
 use crate::{AckEvent, Cx, Dir, Evidence, MembershipEvent, Time, TimerKey, Trace, Uuid};
@@ -49,8 +49,8 @@ impl SlowReceivers {
     }
 
     /// Forgets the members whose accounts were closed or reset.
-    pub(super) fn keep(&mut self, stays: impl Fn(&Uuid) -> bool) {
-        self.due.retain(|m, _| stays(m));
+    pub(super) fn keep(&mut self, is_open: impl Fn(&Uuid) -> bool) {
+        self.due.retain(|m, _| is_open(m));
     }
 
     /// Returns the earliest deadline.
@@ -59,14 +59,14 @@ impl SlowReceivers {
     }
 
     fn take_due(&mut self, now: Time) -> Vec<Uuid> {
-        let mut out = Vec::new();
+        let mut outgoing = Vec::new();
         for (m, at) in &mut self.due {
             if *at <= now {
                 *at = now + self.retry_interval;
-                out.push(*m);
+                outgoing.push(*m);
             }
         }
-        out
+        outgoing
     }
 }
 
@@ -91,8 +91,8 @@ impl FlowControl {
         for (m, a) in self.accounts.iter_mut().filter(|(m, _)| **m != local) {
             // A request may arrive long after the wait has ended, and the receiver still acts on
             // it.
-            let in_flight = a.requests != Transit::Arrived && !a.requests.poll(connection(*m, cx));
-            if in_flight || a.out.is_asked() && blockers.contains(m) {
+            let in_flight = a.requests != AckState::Arrived && !a.requests.poll(connection(*m, cx));
+            if in_flight || a.outgoing.has_pending_request() && blockers.contains(m) {
                 overdue.push(*m);
             }
         }

@@ -124,9 +124,9 @@ struct Assembly {
     begins: Option<(Uuid, i64)>,
     /// The last fragment without its payload, if it overtook others. The message takes its seqno.
     last: Option<Box<wire::Message>>,
-    /// The index of the first missing fragment. All earlier ones are in `whole`.
+    /// The index of the first missing fragment. All earlier ones are in `assembled`.
     next: i32,
-    whole: Vec<u8>,
+    assembled: Vec<u8>,
     /// Fragments above a gap.
     ahead: BTreeMap<i32, Bytes>,
     bytes_ahead: u64,
@@ -226,13 +226,13 @@ impl Assembler {
                 let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
                 wire.flags = (wire.flags - Flags::NO_FC) | no_fc;
                 // The message inherits the receipt of the fragment that completed it.
-                let mut whole = Message::from(wire);
-                whole.receipt = m.receipt;
-                whole.ordered = m.ordered.take();
+                let mut assembled = Message::from(wire);
+                assembled.receipt = m.receipt;
+                assembled.ordered = m.ordered.take();
                 if sender.completed(class, serial) {
-                    whole.receipt.reassembled = Some(serial);
+                    assembled.receipt.reassembled = Some(serial);
                 }
-                Outcome::Complete(Box::new(whole))
+                Outcome::Complete(Box::new(assembled))
             }
             None => {
                 add(settled, receipt);
@@ -379,7 +379,7 @@ impl Sender {
                 begins: None,
                 last: None,
                 next: 0,
-                whole: Vec::new(),
+                assembled: Vec::new(),
                 ahead: BTreeMap::new(),
                 bytes_ahead: 0,
                 precedes_merge: false,
@@ -444,7 +444,7 @@ impl Assembly {
     }
 
     fn bytes(&self) -> u64 {
-        self.whole.len() as u64 + self.bytes_ahead
+        self.assembled.len() as u64 + self.bytes_ahead
     }
 
     fn put(&mut self, frag: i32, part: Bytes) {
@@ -464,13 +464,13 @@ impl Assembly {
     /// Appends the next fragment. The buffer grows by doubling, which for large buffers remaps
     /// pages without copying, but never beyond the announced number of fragments of this size.
     fn append(&mut self, part: &Bytes) {
-        let (len, needed) = (self.whole.len(), self.whole.len() + part.len());
-        if needed > self.whole.capacity() {
+        let (len, needed) = (self.assembled.len(), self.assembled.len() + part.len());
+        if needed > self.assembled.capacity() {
             let announced = (self.total as usize).saturating_mul(part.len()).max(needed);
             let want = needed.max(2 * len).min(announced);
-            self.whole.reserve_exact(want - len);
+            self.assembled.reserve_exact(want - len);
         }
-        self.whole.extend_from_slice(part);
+        self.assembled.extend_from_slice(part);
         self.next += 1;
     }
 
@@ -481,11 +481,11 @@ impl Assembly {
             first.body = original.body.clone();
             return Some(first);
         }
-        let payload = Bytes::from(self.whole);
+        let payload = Bytes::from(self.assembled);
         if encoded {
-            let mut whole = wire::Message::decode(&mut Reader::new(payload)).ok()?;
-            (whole.dest, whole.src) = (first.dest, first.src);
-            return Some(whole);
+            let mut assembled = wire::Message::decode(&mut Reader::new(payload)).ok()?;
+            (assembled.dest, assembled.src) = (first.dest, first.src);
+            return Some(assembled);
         }
         first.body = match first.body {
             Body::Nio { direct, .. } => Body::Nio { direct, bytes: Some(payload) },

@@ -203,7 +203,8 @@ impl Protocol for Frag2 {
         Flow::Pass
     }
 
-    /// At the end of a turn, no fragment is in transit between the reliable layers and this one.
+    /// At the end of a turn (one event-loop iteration), no fragment is in transit between the
+    /// reliable layers and this one.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         let arrived = |of, LastFragment { multicast, seqno }| match cx
             .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })

@@ -4,7 +4,7 @@ use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
 use crate::testing::cluster::{Cluster, tagged};
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::attributes::ByteSize;
 use crate::wire::header::{FragHeader, UnicastHeader};
 use crate::wire::{Body, Flags};
@@ -39,7 +39,7 @@ fn fragments(m: wire::Message, size: usize) -> Vec<wire::Message> {
 
 #[test]
 fn only_messages_above_frag_size_are_split() {
-    let mut s = Solo::new(1, [frag2(100)].into());
+    let mut s = TestStack::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     s.send(wire::Message::unicast(id(2), Body::bytes(pattern(100))), None);
     s.send(wire::Message::unicast(id(2), Body::bytes(pattern(101))), None);
@@ -169,7 +169,7 @@ fn non_byte_messages_survive_fragmentation() {
 
 #[test]
 fn message_takes_the_place_of_its_last_fragment() {
-    let mut s = Solo::new(1, [frag2(100)].into());
+    let mut s = TestStack::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let small = |b: u8| wire::Message::multicast(Body::bytes([b].to_vec()));
     let mut frame: Vec<wire::Message> = [small(1), small(2)].into();
@@ -184,7 +184,7 @@ fn message_takes_the_place_of_its_last_fragment() {
 fn fragments_reassemble_in_any_order() {
     let mut rng = Rng::new(5);
     for _ in 0..50 {
-        let mut s = Solo::new(1, [frag2(100)].into());
+        let mut s = TestStack::new(1, [frag2(100)].into());
         s.install(view(1, &[1, 2]));
         let m = wire::Message::multicast(Body::bytes(pattern(1234))).with_flags(Flags::OOB);
         let mut list = fragments(m, 100);
@@ -198,7 +198,7 @@ fn fragments_reassemble_in_any_order() {
 
 #[test]
 fn malformed_fragments_are_dropped_and_counted() {
-    let mut s = Solo::new(1, [frag2(100)].into());
+    let mut s = TestStack::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let with = |frag: i32, total: i32| {
         let h = FragHeader { id: 9, frag, total, needs_deserialization: true, original_type: 0 };
@@ -231,7 +231,7 @@ fn an_announced_size_costs_no_memory() {
 
 #[test]
 fn incomplete_messages_are_dropped_when_sender_leaves() {
-    let mut s = Solo::new(1, [frag2(100)].into());
+    let mut s = TestStack::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let list = fragments(wire::Message::multicast(Body::bytes(pattern(250))), 100);
     s.arrive(2, list[0].clone());
@@ -248,7 +248,7 @@ fn incomplete_messages_are_dropped_when_sender_leaves() {
 #[test]
 fn new_connection_discards_incomplete_messages() {
     let unicast = ReliableUnicast::new(Unicast3Config::default());
-    let mut s = Solo::new(1, [Box::new(unicast) as Box<dyn Protocol>, frag2(100)].into());
+    let mut s = TestStack::new(1, [Box::new(unicast) as Box<dyn Protocol>, frag2(100)].into());
     let peer = tagged(2);
     s.install(crate::View { members: [id(1), peer].into(), ..(*view(1, &[1])).clone() }.into());
     let mut kept_after = |mut m: wire::Message, conn_id, seqno| {
@@ -389,7 +389,7 @@ fn deadline_applies_only_before_admission() {
 
 #[test]
 fn incomplete_unreliable_messages_do_not_block_others() {
-    let mut s = Solo::new(1, [frag2(100)].into());
+    let mut s = TestStack::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
     let large = wire::Message::multicast(Body::bytes(pattern(150)));
     for n in 10..2_000 {

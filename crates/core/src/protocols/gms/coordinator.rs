@@ -174,7 +174,7 @@ impl Gms {
             }
         }
         for m in &next.leavers {
-            self.dismiss(*m, cx);
+            self.send_leave_response(*m, cx);
         }
         let waits = self.needs_repair(&view, cx);
         if !waits {
@@ -244,7 +244,7 @@ impl Gms {
     /// Stops waiting for `member`, which has acknowledged the view or never will.
     pub(super) fn no_ack_from(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         if let Some(times) = self.acks.as_mut().and_then(|a| a.missing.remove(&member)) {
-            self.owe_acks(member, times - 1);
+            self.expect_late_acks(member, times - 1);
             self.end_round_if_complete(cx);
         }
     }
@@ -252,7 +252,7 @@ impl Gms {
     /// Records that `member` will acknowledge `copies` copies of earlier views. Those
     /// acknowledgements must not count for the next view. If one never arrives, the next round
     /// waits until its view is retransmitted, and the extra acknowledgement makes up for it.
-    fn owe_acks(&mut self, member: Uuid, copies: u32) {
+    fn expect_late_acks(&mut self, member: Uuid, copies: u32) {
         if copies > 0 {
             *self.acks_owed.entry(member).or_insert(0) += copies;
         }
@@ -276,7 +276,7 @@ impl Gms {
     /// Ends the wait for acknowledgements, whether or not all have arrived.
     pub(super) fn end_round(&mut self, cx: &mut Cx<'_>) {
         for (m, times) in self.acks.take().into_iter().flat_map(|a| a.missing) {
-            self.owe_acks(m, times);
+            self.expect_late_acks(m, times);
         }
         cx.disarm(ACKS);
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::View));
@@ -368,7 +368,7 @@ impl Gms {
             self.requests.withdraw_join(leaver);
             if installed || self.excluded.contains(&leaver) {
                 // The leaver has already been removed, and the response was lost.
-                self.dismiss(leaver, cx);
+                self.send_leave_response(leaver, cx);
             } else if is_coordinator {
                 // The sender is abandoning a join. Only the coordinator can tell: other members may
                 // have missed the view that admitted it.

@@ -26,7 +26,7 @@ pub(super) struct JoinHistory {
     /// The number of join requests sent to each coordinator.
     asked: BTreeMap<Uuid, u32>,
     /// Members about which second-hand reports are no longer trusted.
-    discounted: BTreeSet<Uuid>,
+    distrusted: BTreeSet<Uuid>,
     /// The total number of join requests sent.
     attempts: u32,
     reports: BTreeMap<Uuid, Report>,
@@ -85,11 +85,11 @@ impl JoinHistory {
     /// Returns whether the report `f` is trusted: it is first-hand, or its subject has not been
     /// discounted.
     pub(super) fn trusts(&self, f: &Found) -> bool {
-        f.first_hand || !self.discounted.contains(&f.member)
+        f.first_hand || !self.distrusted.contains(&f.member)
     }
 
-    pub(super) fn discount(&mut self, m: Uuid) {
-        self.discounted.insert(m);
+    pub(super) fn distrust(&mut self, m: Uuid) {
+        self.distrusted.insert(m);
     }
 
     /// Returns the number of join requests sent to `m`.
@@ -121,7 +121,7 @@ impl JoinHistory {
     /// skipped.
     pub(super) fn founder(&mut self, local: Uuid, others: &BTreeSet<Uuid>) -> Uuid {
         loop {
-            let lowest = others.difference(&self.discounted).chain([&local]).min();
+            let lowest = others.difference(&self.distrusted).chain([&local]).min();
             let lowest = lowest.copied().unwrap_or(local);
             if lowest == local {
                 return local;
@@ -131,7 +131,7 @@ impl JoinHistory {
             if before < FOUNDER_ROUNDS {
                 return lowest;
             }
-            self.discounted.insert(lowest);
+            self.distrusted.insert(lowest);
         }
     }
 
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_coordinator_can_withdraw_its_claim() {
+    fn second_hand_report_does_not_change_coordinator_status() {
         let member = Uuid::new(1, 1);
         let report = |coordinator, first_hand| Found {
             member,

@@ -121,7 +121,7 @@ impl Gms {
         let attempt = self.join.ask(coordinator);
         self.counters.join_attempts += 1;
         if attempt >= SECOND_HAND_ATTEMPTS {
-            self.join.discount(coordinator);
+            self.join.distrust(coordinator);
         }
         self.enter(Role::Joining { coordinator }, cx);
         cx.trace(|| Trace::JoinAttempt { coordinator, attempt });

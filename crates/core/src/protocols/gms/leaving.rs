@@ -22,7 +22,7 @@ const MAX_TIMEOUTS: u32 = 5;
 /// A leave in progress.
 #[derive(Debug)]
 pub(super) struct Leave {
-    step: Step,
+    step: LeavePhase,
     give_up_at: Time,
     /// Progress postpones `give_up_at` no further than this.
     deadline: Time,
@@ -31,7 +31,7 @@ pub(super) struct Leave {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum LeavePhase {
     /// The last view that this member announced is still being acknowledged.
     FinishingView,
     /// The request was sent to `target`. It is retransmitted at `again_at`, to `fanout` members
@@ -64,7 +64,7 @@ impl Gms {
     }
 
     fn start_leaving(&mut self, cx: &mut Cx<'_>) {
-        let step = Step::FinishingView;
+        let step = LeavePhase::FinishingView;
         let give_up_at = cx.now + self.config.leave_timeout;
         cx.disarm(super::JOIN);
         let deadline = cx.now + self.config.leave_timeout * MAX_TIMEOUTS;
@@ -78,8 +78,8 @@ impl Gms {
     fn arm_leave_timer(&self, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &self.role else { return };
         let at = match leave.step {
-            Step::FinishingView => leave.give_up_at,
-            Step::Requested { again_at, .. } | Step::Responding { again_at } => {
+            LeavePhase::FinishingView => leave.give_up_at,
+            LeavePhase::Requested { again_at, .. } | LeavePhase::Responding { again_at } => {
                 again_at.min(leave.give_up_at)
             }
         };
@@ -94,7 +94,7 @@ impl Gms {
     /// Sends the leave request, with a full timeout, if it was waiting for the last view to be
     /// acknowledged.
     pub(super) fn request_leave_now(&mut self, cx: &mut Cx<'_>) {
-        if matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. })) {
+        if matches!(self.role, Role::Leaving(Leave { step: LeavePhase::FinishingView, .. })) {
             self.ask_successor(cx);
         }
     }
@@ -105,7 +105,7 @@ impl Gms {
             Some(target) => self.request_leave(target, cx),
             None => {
                 // No member remains to become coordinator, so this one confirms the pending leaves.
-                self.dismiss_all_leavers(cx);
+                self.respond_to_all_leavers(cx);
                 self.confirm_leave(local, cx);
             }
         }
@@ -115,7 +115,7 @@ impl Gms {
     fn request_leave(&mut self, target: Uuid, cx: &mut Cx<'_>) {
         let again_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
-        leave.step = Step::Requested { target, again_at, fanout: 2 };
+        leave.step = LeavePhase::Requested { target, again_at, fanout: 2 };
         leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         leave.notified.insert(target);
         send_request(target, payload::leave_request, cx);
@@ -126,12 +126,14 @@ impl Gms {
     pub(super) fn retarget_leave(&mut self, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &self.role else { return };
         match leave.step {
-            Step::Requested { target, .. } if self.view.is_some() => {
+            LeavePhase::Requested { target, .. } if self.view.is_some() => {
                 if self.successor(cx.local()) != Some(target) {
                     self.ask_successor(cx);
                 }
             }
-            Step::FinishingView | Step::Requested { .. } | Step::Responding { .. } => {}
+            LeavePhase::FinishingView
+            | LeavePhase::Requested { .. }
+            | LeavePhase::Responding { .. } => {}
         }
     }
 
@@ -144,22 +146,22 @@ impl Gms {
         if leave.notified.insert(leaver) {
             send_request(leaver, payload::leave_request, cx);
         }
-        if !matches!(step, Step::Requested { .. }) && self.successor(local).is_none() {
-            self.dismiss_all_leavers(cx);
+        if !matches!(step, LeavePhase::Requested { .. }) && self.successor(local).is_none() {
+            self.respond_to_all_leavers(cx);
         }
         self.retarget_leave(cx);
     }
 
     /// Responds to all pending leave requests.
-    fn dismiss_all_leavers(&mut self, cx: &mut Cx<'_>) {
+    fn respond_to_all_leavers(&mut self, cx: &mut Cx<'_>) {
         for m in self.requests.leavers().collect::<Vec<_>>() {
-            self.dismiss(m, cx);
+            self.send_leave_response(m, cx);
         }
     }
 
     /// Confirms the leave of `leaver`.
-    pub(super) fn dismiss(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
-        self.dismissals.responded(leaver, cx.now + self.config.leave_timeout);
+    pub(super) fn send_leave_response(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
+        self.leave_responses.responded(leaver, cx.now + self.config.leave_timeout);
         cx.send_down(payload::leave_response(leaver));
     }
 
@@ -168,12 +170,13 @@ impl Gms {
     /// half of `leave_timeout`.
     pub(super) fn confirm_leave(&mut self, by: Uuid, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &mut self.role else { return };
-        if matches!(leave.step, Step::Responding { .. }) {
+        if matches!(leave.step, LeavePhase::Responding { .. }) {
             acknowledge(by, cx);
         } else {
             leave.notified.insert(by);
             leave.notified.iter().for_each(|m| acknowledge(*m, cx));
-            leave.step = Step::Responding { again_at: cx.now + self.config.leave_retry_interval };
+            leave.step =
+                LeavePhase::Responding { again_at: cx.now + self.config.leave_retry_interval };
             leave.give_up_at = cx.now + self.config.leave_timeout / 2;
             self.arm_leave_timer(cx);
         }
@@ -181,11 +184,12 @@ impl Gms {
     }
 
     fn finish_if_acknowledged(&mut self, cx: &mut Cx<'_>) {
-        let Role::Leaving(Leave { step: Step::Responding { .. }, give_up_at, .. }) = self.role
+        let Role::Leaving(Leave { step: LeavePhase::Responding { .. }, give_up_at, .. }) =
+            self.role
         else {
             return;
         };
-        if cx.now >= give_up_at || self.dismissals.waiting(cx.now).is_empty() {
+        if cx.now >= give_up_at || self.leave_responses.waiting(cx.now).is_empty() {
             self.finish(true, cx);
         }
     }
@@ -193,7 +197,8 @@ impl Gms {
     /// Notifies `leaver`, which has repeated its request, that the request is queued at this
     /// member.
     pub(super) fn report_queued(&self, leaver: Uuid, cx: &mut Cx<'_>) {
-        let finishing = matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. }));
+        let finishing =
+            matches!(self.role, Role::Leaving(Leave { step: LeavePhase::FinishingView, .. }));
         if capabilities::is_rgroups(leaver) && (finishing || self.is_acting_coordinator(cx.local()))
         {
             cx.send_down(LeaveNotice::Queued.to(leaver));
@@ -203,22 +208,24 @@ impl Gms {
     /// Handles LEAVE_RSP.
     pub(super) fn receive_leave_response(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         match LeaveNotice::read(&msg.body) {
-            Some(LeaveNotice::Queued) => self.keep_waiting(cx),
+            Some(LeaveNotice::Queued) => self.extend_leave_timeout(cx),
             Some(LeaveNotice::Acknowledged) => {
-                self.dismissals.acknowledged(src, self.is_member(src));
+                self.leave_responses.acknowledged(src, self.is_member(src));
                 self.finish_if_acknowledged(cx);
             }
-            None => self.receive_dismissal(src, cx),
+            None => self.on_leave_confirmed(src, cx),
         }
     }
 
-    fn keep_waiting(&mut self, cx: &Cx<'_>) {
-        if let Role::Leaving(leave @ Leave { step: Step::Requested { .. }, .. }) = &mut self.role {
+    fn extend_leave_timeout(&mut self, cx: &Cx<'_>) {
+        if let Role::Leaving(leave @ Leave { step: LeavePhase::Requested { .. }, .. }) =
+            &mut self.role
+        {
             leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         }
     }
 
-    fn receive_dismissal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    fn on_leave_confirmed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.role {
             Role::Leaving(_) => self.confirm_leave(src, cx),
             // Another member had this one removed because the application consumed none of its
@@ -246,16 +253,17 @@ impl Gms {
         let again_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
         match leave.step {
-            Step::FinishingView => self.request_leave_now(cx),
-            Step::Requested { .. } if cx.now >= leave.give_up_at => self.finish(false, cx),
-            Step::Requested { target, fanout, .. } => {
-                leave.step = Step::Requested { target, again_at, fanout: fanout.saturating_mul(2) };
+            LeavePhase::FinishingView => self.request_leave_now(cx),
+            LeavePhase::Requested { .. } if cx.now >= leave.give_up_at => self.finish(false, cx),
+            LeavePhase::Requested { target, fanout, .. } => {
+                leave.step =
+                    LeavePhase::Requested { target, again_at, fanout: fanout.saturating_mul(2) };
                 self.resend_leave(target, fanout, cx);
                 self.arm_leave_timer(cx);
             }
-            Step::Responding { .. } => {
-                leave.step = Step::Responding { again_at };
-                for m in self.dismissals.waiting(cx.now) {
+            LeavePhase::Responding { .. } => {
+                leave.step = LeavePhase::Responding { again_at };
+                for m in self.leave_responses.waiting(cx.now) {
                     cx.send_down(payload::leave_response(m));
                 }
                 self.arm_leave_timer(cx);
@@ -285,7 +293,7 @@ impl Gms {
 /// Sends this member's leave request to `to`, built by `plain` unless it has earlier leaves to report.
 /// This member may be the only one that knows of those, and PRIMARY would count them as crashes.
 fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
-    let request = match cx.ask_above(|reply| Query::Resigned(reply)) {
+    let request = match cx.ask_above(|reply| Query::DepartedVoters(reply)) {
         Some(resigned) if !resigned.is_empty() && capabilities::votes(to) => {
             payload::leave_with_resigned(to, cx.local(), &resigned)
         }

@@ -270,7 +270,7 @@ impl Gms {
         self.unsuspect_blockers();
         self.requests_after(&view, cx);
         self.role_after(&view, cx);
-        self.thaw(cx);
+        self.release_held_messages(cx);
     }
 
     fn note_excluded(&mut self, previous: Option<&View>, view: &View, local: Uuid) {
@@ -303,7 +303,7 @@ impl Gms {
     /// but leavers may be gone before they can, so known leaves are forwarded.
     fn requests_after(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.requests.installed(view);
-        self.dismissals.installed(view, cx.now);
+        self.leave_responses.installed(view, cx.now);
         let local = cx.local();
         // A suspicion from before a merge says nothing about a member of another subgroup.
         for m in view.members.iter().filter(|m| view.reunites(local, **m)) {

@@ -115,7 +115,7 @@ pub(super) fn combine(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::test_stack::{id, view};
 
     fn report(m: u64, n: u64, members: &[u64]) -> (Uuid, View) {
         (id(m), View::clone(&view(n, members)))
@@ -137,13 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn outdated_view_keeps_only_its_holders() {
+    fn members_with_a_newer_view_leave_the_outdated_partition() {
         let p = partitions(&[report(1, 5, &[1, 2]), report(3, 4, &[1, 2, 3])], &[]);
         assert_eq!(shape(&p), [ids(&[1, 2]), ids(&[3])]);
     }
 
     #[test]
-    fn announcement_places_member_of_two_views() {
+    fn member_in_two_views_is_assigned_to_the_view_it_announced() {
         let reports = [report(1, 5, &[1, 2, 3]), report(2, 6, &[2, 3])];
         assert_eq!(shape(&partitions(&reports, &[])), [ids(&[1]), ids(&[2, 3])]);
         let announced = [(id(3), reports[0].1.id)];
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_coordinator_neither_represents_nor_leads() {
+    fn dead_coordinator_is_not_chosen_as_merge_leader() {
         let p = partitions(&[report(3, 6, &[3, 4]), report(7, 5, &[2, 3, 7])], &[]);
         assert_eq!(shape(&p), [ids(&[3, 4]), ids(&[7, 2])]);
         assert_eq!(leader(&p), Some(id(3)));

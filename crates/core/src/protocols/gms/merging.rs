@@ -25,14 +25,14 @@ pub(super) struct Merging {
     /// The contribution of the local partition.
     pub(super) contribution: Contribution,
     /// The leader's state, if this member leads the merge.
-    pub(super) lead: Option<Lead>,
+    pub(super) lead: Option<MergeLeader>,
     /// When the merge is cancelled.
     pub(super) give_up_at: Time,
 }
 
 /// The responses that the merge leader has collected and still awaits.
 #[derive(Debug)]
-pub(super) struct Lead {
+pub(super) struct MergeLeader {
     awaited: BTreeSet<Uuid>,
     responses: BTreeMap<Uuid, (View, Digest)>,
     /// The representatives that were sent a request. Excludes the leader.
@@ -109,7 +109,7 @@ impl Gms {
                 cx.send_down(payload::merge_request(p.representative, &id, local, &p.members));
             }
         }
-        let lead = Lead {
+        let lead = MergeLeader {
             awaited: partitions.iter().map(|p| p.representative).collect(),
             responses: BTreeMap::new(),
             asked: partitions.iter().map(|p| p.representative).filter(|s| *s != local).collect(),
@@ -193,13 +193,13 @@ impl Gms {
             lead.responses.insert(representative, response);
         }
         if lead.awaited.is_empty() {
-            self.conclude(cx);
+            self.conclude_merge(cx);
         }
     }
 
     /// Merges the partitions that responded. Called when all have responded or the wait has timed
     /// out.
-    fn conclude(&mut self, cx: &mut Cx<'_>) {
+    fn conclude_merge(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(merging) = self.merging.as_mut() else { return };
         let Some(lead) = merging.lead.as_mut() else { return };
@@ -257,7 +257,7 @@ impl Gms {
         }
         let leading = self.merging.as_ref().and_then(|m| m.lead.as_ref());
         if due(leading.map(|l| l.until)) {
-            self.conclude(cx);
+            self.conclude_merge(cx);
         }
         self.arm_merge_timer(cx);
     }

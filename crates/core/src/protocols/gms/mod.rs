@@ -11,9 +11,10 @@
 //! - [`coordinator`], [`requests`]: queueing requests, creating views, collecting acknowledgements.
 //! - [`member`]: receiving and installing views.
 //! - [`view_recovery`], [`last_merge`], [`succession`]: recovery from missed views.
-//! - [`leaving`], [`dismissals`]: leaving the group.
+//! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
-//! - [`pending`]: views that wait for tail repair.
+//! - [`pending`]: views that wait for tail repair (agreement on the last multicasts of departed
+//!   members).
 //! - [`synchrony`]: view synchrony.
 //! - [`stream`]: views that overtake multicasts.
 //! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
@@ -22,11 +23,11 @@
 
 mod batches;
 mod coordinator;
-mod dismissals;
 mod holding;
 mod join_history;
 mod joining;
 mod last_merge;
+mod leave_responses;
 mod leaving;
 mod member;
 mod merge_plan;
@@ -44,11 +45,11 @@ mod view_recovery;
 
 use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
-use self::dismissals::Dismissals;
 pub(crate) use self::holding::cost as holding_cost;
 use self::holding::{Held, Limits};
 use self::join_history::JoinHistory;
 use self::last_merge::LastMerge;
+use self::leave_responses::LeaveResponses;
 use self::leaving::Leave;
 use self::merging::Merging;
 use self::pending::Pending;
@@ -96,8 +97,8 @@ attributes! {
         /// ms.
         all_clients_retry_timeout: Duration = Duration::from_millis(100),
         /// How long the coordinator waits for further requests to include in the same view.
-        /// Default 0. Requests that arrive in one turn, or while a view is being acknowledged, are
-        /// always combined.
+        /// Default 0. Requests that arrive in one turn (one event-loop iteration), or while a view
+        /// is being acknowledged, are always combined.
         max_bundling_time: Duration = Duration::ZERO,
         /// Whether views are announced as a delta to the previous view. Default true.
         use_delta_views: bool = true,
@@ -163,7 +164,7 @@ pub struct Gms {
     pending: Option<Pending>,
     join: JoinHistory,
     requests: Requests,
-    dismissals: Dismissals,
+    leave_responses: LeaveResponses,
     /// The last accepted merged view, kept for members that missed it.
     last_merge: Option<LastMerge>,
     stream: stream::Stream,
@@ -243,7 +244,7 @@ impl Gms {
             pending: None,
             join: JoinHistory::default(),
             requests: Requests::default(),
-            dismissals: Dismissals::default(),
+            leave_responses: LeaveResponses::default(),
             last_merge: None,
             stream: stream::Stream::default(),
             acks: None,

@@ -300,7 +300,7 @@ fn view_and_digest(body: &Body) -> Option<ViewDigest> {
     ViewDigest::from_bytes(body.as_bytes()?.clone()).ok()
 }
 
-fn plausible(view: View) -> Option<View> {
+fn check_view_number(view: View) -> Option<View> {
     (view.id.id < MAX_VIEW_ID).then_some(view)
 }
 
@@ -310,7 +310,7 @@ pub(super) fn read_view(body: &Body) -> Option<Announced> {
     let digest = payload.resolved_digest();
     match payload.view? {
         ViewKind::Full(v) => {
-            let view = plausible(View::from_wire(&v)?)?;
+            let view = check_view_number(View::from_wire(&v)?)?;
             let digest = match digest {
                 Some(d) => Some(Digest::from_wire(&d)?),
                 None => None,
@@ -373,7 +373,7 @@ pub(super) fn read_join_response(body: &Body) -> Option<JoinResponse> {
     if let Some(reason) = rsp.failure {
         return Some(JoinResponse::Refused(reason));
     }
-    let view = plausible(View::from_wire(&rsp.view?)?)?;
+    let view = check_view_number(View::from_wire(&rsp.view?)?)?;
     let digest = ReferenceDigest::from_wire(&view, &rsp.digest?)?.resolve(&view)?;
     Some(JoinResponse::Accepted(view, digest))
 }

@@ -258,7 +258,7 @@ impl Gms {
 mod tests {
     use super::*;
     use crate::protocols::gms::GmsConfig;
-    use crate::testing::solo::{id, view};
+    use crate::testing::test_stack::{id, view};
 
     /// Returns a GMS with the installed view {1, 2} and a pending view that adds 3 and 4.
     fn waiting() -> Gms {

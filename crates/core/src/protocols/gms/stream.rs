@@ -58,7 +58,7 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     #[test]
     fn only_multicasts_before_a_late_announcement_are_overtaken() {

@@ -3,7 +3,7 @@
 //! entry.
 
 use super::member::Windows;
-use super::merging::{Lead, Merging};
+use super::merging::{MergeLeader, Merging};
 use super::synchrony::unnumbered;
 use super::{Gms, Role, payload};
 use crate::types::suspensions::Suspension;
@@ -48,7 +48,7 @@ impl Gms {
         id: MergeId,
         leader: Uuid,
         listed: &[Uuid],
-        lead: Option<Lead>,
+        lead: Option<MergeLeader>,
         cx: &mut Cx<'_>,
     ) {
         let members: BTreeSet<Uuid> = listed

@@ -85,7 +85,7 @@ impl Gms {
 
     /// Releases the messages that were held for the view change, once the view is installed and the
     /// application has been notified.
-    pub(super) fn thaw(&self, cx: &mut Cx<'_>) {
+    pub(super) fn release_held_messages(&self, cx: &mut Cx<'_>) {
         if capabilities::synchronizes(cx.local()) {
             cx.raise(Dir::Down, FlushEvent::Thaw);
         }

@@ -67,7 +67,7 @@ impl LostMemberProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::test_stack::{id, view};
 
     #[test]
     fn lost_member_is_probed_until_return_or_timeout() {

@@ -1,13 +1,13 @@
 //! Tests of MERGE3 on a single member.
 
 use super::*;
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::test_stack::{TestStack, id, view};
 use crate::{DiscoveryEvent, MembershipEvent};
 use alloc::boxed::Box;
 
 /// Returns member 1, the coordinator of view 5 = {1, 2}.
-fn member(config: Merge3Config) -> Solo {
-    let mut s = Solo::new(1, Vec::from([Box::new(Merge3::new(config)) as Box<dyn Protocol>]));
+fn member(config: Merge3Config) -> TestStack {
+    let mut s = TestStack::new(1, Vec::from([Box::new(Merge3::new(config)) as Box<dyn Protocol>]));
     s.install(view(5, &[1, 2]));
     s.sent();
     s
@@ -34,7 +34,7 @@ fn kinds(sent: &[wire::Message]) -> Vec<&'static str> {
     sent.iter().filter_map(kind).collect()
 }
 
-fn merges(s: &Solo) -> usize {
+fn merges(s: &TestStack) -> usize {
     let above = s.above.lock().unwrap();
     above
         .iter()
@@ -74,7 +74,7 @@ fn reply_is_unicast_without_multicast() {
 }
 
 #[test]
-fn announcement_uses_discovery_without_multicast() {
+fn view_announcement_uses_discovery_without_multicast() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
     s.event_down(Event::Membership(MembershipEvent::AnnounceView));
     let at = SocketAddr::from(([127, 0, 0, 1], 9000));
@@ -104,7 +104,7 @@ fn prospective_leader_fetches_and_reports_views() {
 
 /// Returns a member that knows view 5 = {1, 2} and view 7 = {3, 2}, and has requested the view of
 /// member 2.
-fn with_a_member_in_two_views() -> Solo {
+fn with_a_member_in_two_views() -> TestStack {
     let mut s = member(Merge3Config::default());
     s.arrive(3, info(&view(7, &[3, 2])));
     s.run(Duration::from_millis(1100));
@@ -114,7 +114,7 @@ fn with_a_member_in_two_views() -> Solo {
     s
 }
 
-fn report_view(s: &mut Solo, from: u64, v: &View) {
+fn report_view(s: &mut TestStack, from: u64, v: &View) {
     let response = message(None, Merge3Header::ViewResponse, body_of(v)).wire;
     s.arrive(from, wire::Message { dest: Some(id(1).into()), ..response });
 }
@@ -127,7 +127,7 @@ fn member_in_two_views_is_queried() {
 }
 
 #[test]
-fn query_of_member_in_two_views_times_out() {
+fn merge_starts_after_view_request_times_out() {
     let mut s = with_a_member_in_two_views();
     s.run(SECOND_WAIT + Duration::from_millis(10));
     assert_eq!(merges(&s), 1);
@@ -173,8 +173,8 @@ fn outdated_local_view_is_checked_early() {
 }
 
 #[test]
-fn other_coordinators_check_later() {
-    let mut s = Solo::new(5, Vec::from([Box::new(Merge3::new(Merge3Config::default())) as _]));
+fn non_leading_coordinator_delays_its_merge_check() {
+    let mut s = TestStack::new(5, Vec::from([Box::new(Merge3::new(Merge3Config::default())) as _]));
     s.install(view(5, &[5, 6]));
     s.arrive(3, info(&view(7, &[3])));
     s.run(Duration::from_secs(4));

@@ -5,7 +5,7 @@
 //! earlier reply. The follower's lease therefore starts at the time of that reply.
 
 use super::Primary;
-use super::payload::{Content, Heartbeat, PrimaryPayload, Reply, Stage};
+use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
 use super::record::Epoch;
 use crate::{Cx, Time, Uuid, ViewId};
 use alloc::collections::VecDeque;
@@ -68,17 +68,25 @@ impl Primary {
         let trusted_from = time_of(&f.evidence, heartbeat.confirmed);
         let epoch = f.epoch.clone();
         match (heartbeat.stage, heartbeat.past) {
-            (Stage::Agreed, Some(past)) if self.stage < Stage::Agreed => {
+            (AgreementStage::Agreed, Some(past)) if self.stage < AgreementStage::Agreed => {
                 self.record.attempt(epoch, &past);
-                self.stage = Stage::Agreed;
+                self.stage = AgreementStage::Agreed;
             }
-            (Stage::Formed, _) if self.stage == Stage::Agreed => {
+            (AgreementStage::Formed, _) if self.stage == AgreementStage::Agreed => {
                 self.form(epoch, cx);
             }
-            (Stage::Refused, _) if self.stage == Stage::Asked => self.stage = Stage::Refused,
-            (Stage::Asked | Stage::Refused | Stage::Agreed | Stage::Formed, _) => {}
+            (AgreementStage::Refused, _) if self.stage == AgreementStage::Asked => {
+                self.stage = AgreementStage::Refused
+            }
+            (
+                AgreementStage::Asked
+                | AgreementStage::Refused
+                | AgreementStage::Agreed
+                | AgreementStage::Formed,
+                _,
+            ) => {}
         }
-        let record = (heartbeat.stage == Stage::Asked).then(|| self.record.clone());
+        let record = (heartbeat.stage == AgreementStage::Asked).then(|| self.record.clone());
         let (stage, rules) = (self.stage, self.rules());
         let reply = Reply { round: heartbeat.round, stage, rules, record };
         cx.send_down(PrimaryPayload { view, content: Content::Reply(reply) }.message(src));

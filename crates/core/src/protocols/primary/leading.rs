@@ -5,7 +5,7 @@
 //! Every step uses the same heartbeat and reply messages. Both are repeated indefinitely, so
 //! neither needs to be reliable.
 
-use super::payload::{Content, Heartbeat, PrimaryPayload, Reply, Stage};
+use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
 use super::record::{Epoch, Past, Record, remaining};
 use super::{HEARTBEAT, Primary};
 use crate::{AppEvent, Cx, Time, Uuid};
@@ -17,11 +17,11 @@ use core::time::Duration;
 const ROUNDS: usize = 8;
 /// Number of heartbeats sent as soon as the previous one is answered, so that all members obtain a
 /// lease on a new view quickly.
-const EAGER: u8 = 3;
+const EAGER_HEARTBEATS: u8 = 3;
 
 /// The leader's progress in the current view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum LeaderPhase {
     /// Collecting the members' records.
     Asking,
     /// The view may not be primary. Some members may not know yet.
@@ -35,13 +35,13 @@ enum Step {
     Formed { eager: u8 },
 }
 
-impl Step {
-    fn stage(self) -> Stage {
+impl LeaderPhase {
+    fn stage(self) -> AgreementStage {
         match self {
-            Step::Asking => Stage::Asked,
-            Step::Refused => Stage::Refused,
-            Step::Agreeing | Step::Waiting { .. } => Stage::Agreed,
-            Step::Formed { .. } => Stage::Formed,
+            LeaderPhase::Asking => AgreementStage::Asked,
+            LeaderPhase::Refused => AgreementStage::Refused,
+            LeaderPhase::Agreeing | LeaderPhase::Waiting { .. } => AgreementStage::Agreed,
+            LeaderPhase::Formed { .. } => AgreementStage::Formed,
         }
     }
 }
@@ -58,13 +58,13 @@ struct Round {
 pub(super) struct Leading {
     epoch: Epoch,
     others: Vec<Uuid>,
-    step: Step,
+    step: LeaderPhase,
     round: u32,
     rounds: VecDeque<Round>,
     /// The latest round to which each member has replied.
     heard: BTreeMap<Uuid, u32>,
     /// The stage that each member has reached.
-    stages: BTreeMap<Uuid, Stage>,
+    stages: BTreeMap<Uuid, AgreementStage>,
     records: BTreeMap<Uuid, Record>,
     past: Past,
     confirmed: u32,
@@ -76,7 +76,7 @@ impl Leading {
         Self {
             epoch,
             others,
-            step: Step::Asking,
+            step: LeaderPhase::Asking,
             round: 0,
             rounds: VecDeque::new(),
             heard: BTreeMap::new(),
@@ -116,11 +116,11 @@ impl Primary {
     pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_>) {
         let interval = self.interval();
         let Some(lead) = self.leading.as_mut() else { return };
-        if lead.step == Step::Refused && lead.all_caught_up() {
+        if lead.step == LeaderPhase::Refused && lead.all_caught_up() {
             return cx.disarm(HEARTBEAT);
         }
         lead.begin_round(cx.local(), cx.now);
-        let past = (lead.step.stage() == Stage::Agreed).then(|| lead.past.clone());
+        let past = (lead.step.stage() == AgreementStage::Agreed).then(|| lead.past.clone());
         for m in &lead.others {
             let heartbeat = Heartbeat {
                 round: lead.round,
@@ -145,7 +145,7 @@ impl Primary {
         if reply.round == 0 || reply.round > lead.round {
             return;
         }
-        if reply.rules != rules && lead.step == Step::Asking {
+        if reply.rules != rules && lead.step == LeaderPhase::Asking {
             cx.notify_app(AppEvent::PrimaryRulesDiffer { member: src });
             self.rules_differ += 1;
             return self.refuse(cx);
@@ -172,7 +172,7 @@ impl Primary {
         let Some(lead) = self.leading.as_mut() else { return };
         let voters: BTreeSet<Uuid> = lead.epoch.voters.iter().copied().collect();
         match lead.step {
-            Step::Asking if lead.records.len() == lead.others.len() => {
+            LeaderPhase::Asking if lead.records.len() == lead.others.len() => {
                 let mut records = core::mem::take(&mut lead.records);
                 records.insert(cx.local(), self.record.clone());
                 let past = Past::of(&records).without(&self.record.resigned);
@@ -185,34 +185,37 @@ impl Primary {
                 }
                 self.record.attempt(lead.epoch.clone(), &past);
                 lead.past = past;
-                lead.step = Step::Agreeing;
-                self.stage = Stage::Agreed;
+                lead.step = LeaderPhase::Agreeing;
+                self.stage = AgreementStage::Agreed;
                 self.heartbeat(cx);
             }
-            Step::Agreeing if lead.all_caught_up() => {
+            LeaderPhase::Agreeing if lead.all_caught_up() => {
                 let elsewhere = lead.past.trusted_elsewhere(&voters, &self.record.resigned);
                 let until = cx.now + elsewhere + elsewhere / DRIFT;
-                lead.step = Step::Waiting { until };
+                lead.step = LeaderPhase::Waiting { until };
                 self.advance(cx);
             }
-            Step::Waiting { until } if until <= cx.now => {
-                lead.step = Step::Formed { eager: EAGER };
+            LeaderPhase::Waiting { until } if until <= cx.now => {
+                lead.step = LeaderPhase::Formed { eager: EAGER_HEARTBEATS };
                 let epoch = lead.epoch.clone();
                 self.form(epoch, cx);
                 self.heartbeat(cx);
             }
-            Step::Waiting { until } => {
+            LeaderPhase::Waiting { until } => {
                 let next = cx.armed(HEARTBEAT).map_or(until, |at| at.min(until));
                 cx.arm(HEARTBEAT, next);
             }
-            Step::Asking | Step::Agreeing | Step::Refused | Step::Formed { .. } => {}
+            LeaderPhase::Asking
+            | LeaderPhase::Agreeing
+            | LeaderPhase::Refused
+            | LeaderPhase::Formed { .. } => {}
         }
     }
 
     fn refuse(&mut self, cx: &mut Cx<'_>) {
         let Some(lead) = self.leading.as_mut() else { return };
-        lead.step = Step::Refused;
-        self.stage = Stage::Refused;
+        lead.step = LeaderPhase::Refused;
+        self.stage = AgreementStage::Refused;
         self.publish(cx);
         self.heartbeat(cx);
     }
@@ -220,10 +223,10 @@ impl Primary {
     /// Sends the first heartbeats of a primary view without waiting for the timer.
     fn send_eager_heartbeat(&mut self, cx: &mut Cx<'_>) {
         let Some(lead) = self.leading.as_mut() else { return };
-        if let Step::Formed { eager: eager @ 1.. } = lead.step
+        if let LeaderPhase::Formed { eager: eager @ 1.. } = lead.step
             && lead.all_replied_to_latest()
         {
-            lead.step = Step::Formed { eager: eager - 1 };
+            lead.step = LeaderPhase::Formed { eager: eager - 1 };
             self.heartbeat(cx);
         }
     }

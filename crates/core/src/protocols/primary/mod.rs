@@ -29,7 +29,7 @@ mod tests;
 
 use self::following::Following;
 use self::leading::{Leading, whole_millis};
-use self::payload::{Content, PrimaryPayload, Stage};
+use self::payload::{AgreementStage, Content, PrimaryPayload};
 use self::record::{Epoch, Record};
 pub use self::rules::PrimaryPolicy;
 use self::rules::Rules;
@@ -64,7 +64,7 @@ crate::attributes! {
 }
 
 const HEARTBEAT: TimerKey = TimerKey(0);
-const LAPSE: TimerKey = TimerKey(1);
+const LEASE_EXPIRY: TimerKey = TimerKey(1);
 
 /// Number of heartbeats per lease period.
 const HEARTBEATS_PER_LEASE: u32 = 5;
@@ -75,7 +75,7 @@ pub struct Primary {
     config: PrimaryConfig,
     record: Record,
     /// The stage that this member has reached in the installed view.
-    stage: Stage,
+    stage: AgreementStage,
     trusted_until: Option<Time>,
     leading: Option<Leading>,
     following: Option<Following>,
@@ -100,7 +100,7 @@ impl Primary {
         Self {
             config,
             record: Record::default(),
-            stage: Stage::Asked,
+            stage: AgreementStage::Asked,
             trusted_until: None,
             leading: None,
             following: None,
@@ -130,7 +130,7 @@ impl Primary {
             view.members.iter().copied().filter(|m| capabilities::votes(*m)).collect();
         let local = cx.local();
         let epoch = Epoch { id: view.id, lease: whole_millis(self.config.lease), voters };
-        self.stage = Stage::Asked;
+        self.stage = AgreementStage::Asked;
         self.trusted_until = None;
         self.leading = None;
         self.following = None;
@@ -162,13 +162,14 @@ impl Primary {
             configured => configured,
         };
         let (primary_status, until) = match (self.stage, self.trusted_until) {
-            (Stage::Formed, Some(until)) => (PrimaryStatus::Yes, until),
-            (Stage::Refused, _) => (PrimaryStatus::No, Time::ZERO),
-            (Stage::Formed, None) | (Stage::Asked | Stage::Agreed, _) => {
+            (AgreementStage::Formed, Some(until)) => (PrimaryStatus::Yes, until),
+            (AgreementStage::Refused, _) => (PrimaryStatus::No, Time::ZERO),
+            (AgreementStage::Formed, None)
+            | (AgreementStage::Asked | AgreementStage::Agreed, _) => {
                 (PrimaryStatus::Unknown, Time::ZERO)
             }
         };
-        let is_first = self.stage == Stage::Formed && self.is_first;
+        let is_first = self.stage == AgreementStage::Formed && self.is_first;
         PrimaryClaim { primary_status, until, minority, is_first }
     }
 
@@ -189,7 +190,7 @@ impl Primary {
         let view = epoch.id;
         self.is_first = self.record.formed.is_none();
         self.record.form(epoch);
-        self.stage = Stage::Formed;
+        self.stage = AgreementStage::Formed;
         self.formed += 1;
         cx.trace(|| Trace::PrimaryFormed { view });
     }
@@ -202,8 +203,8 @@ impl Primary {
         let primary_status = claim.at(cx.now);
         self.trace_claim(claim, cx);
         match primary_status {
-            PrimaryStatus::Yes => cx.arm(LAPSE, claim.until),
-            PrimaryStatus::No | PrimaryStatus::Unknown => cx.disarm(LAPSE),
+            PrimaryStatus::Yes => cx.arm(LEASE_EXPIRY, claim.until),
+            PrimaryStatus::No | PrimaryStatus::Unknown => cx.disarm(LEASE_EXPIRY),
         }
         let Some(view) = self.view.as_ref().map(|epoch| epoch.id) else { return };
         let changed = self.published.replace(primary_status) != Some(primary_status);
@@ -253,7 +254,7 @@ impl Primary {
 
     fn close(&mut self, cx: &mut Cx<'_>) {
         (self.leading, self.following) = (None, None);
-        (self.stage, self.trusted_until) = (Stage::Asked, None);
+        (self.stage, self.trusted_until) = (AgreementStage::Asked, None);
         cx.disarm(HEARTBEAT);
         self.publish(cx);
         self.view = None;
@@ -334,7 +335,9 @@ impl Protocol for Primary {
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::PrimaryAwaits(reply) => reply.send(self.awaited()),
-            Query::Resigned(reply) => reply.send(self.record.resigned.iter().copied().collect()),
+            Query::DepartedVoters(reply) => {
+                reply.send(self.record.resigned.iter().copied().collect())
+            }
             _ => None,
         }
     }

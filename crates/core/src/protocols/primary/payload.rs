@@ -23,7 +23,7 @@ const MIN_EPOCH_LEN: usize = 8 + MEMBER_LEN + 4 + 2;
 
 /// The progress of the agreement on a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(super) enum AgreementStage {
     /// The leader is collecting the members' records.
     Asked,
     /// The view may not be primary.
@@ -39,14 +39,14 @@ pub(super) enum Stage {
 pub(super) struct Heartbeat {
     /// The number of this heartbeat within the view, starting at 1.
     pub(super) round: u32,
-    pub(super) stage: Stage,
+    pub(super) stage: AgreementStage,
     /// The latest round for which the leader has the receiver's reply, or 0.
     pub(super) heard: u32,
     /// The latest round to which enough members have replied, or 0.
     pub(super) confirmed: u32,
     /// The duration of the lease that a confirmed round grants.
     pub(super) lease: Duration,
-    /// With [`Stage::Agreed`]: the combined history for the receiver to adopt.
+    /// With [`AgreementStage::Agreed`]: the combined history for the receiver to adopt.
     pub(super) past: Option<Past>,
 }
 
@@ -55,9 +55,9 @@ pub(super) struct Heartbeat {
 pub(super) struct Reply {
     pub(super) round: u32,
     /// The stage that the sender has reached.
-    pub(super) stage: Stage,
+    pub(super) stage: AgreementStage,
     pub(super) rules: Rules,
-    /// In reply to [`Stage::Asked`]: the sender's record.
+    /// In reply to [`AgreementStage::Asked`]: the sender's record.
     pub(super) record: Option<Record>,
 }
 
@@ -180,21 +180,21 @@ fn millis(d: Duration) -> u32 {
     u32::try_from(d.as_millis()).unwrap_or(u32::MAX)
 }
 
-fn stage_code(stage: Stage) -> u8 {
+fn stage_code(stage: AgreementStage) -> u8 {
     match stage {
-        Stage::Asked => 1,
-        Stage::Refused => 2,
-        Stage::Agreed => 3,
-        Stage::Formed => 4,
+        AgreementStage::Asked => 1,
+        AgreementStage::Refused => 2,
+        AgreementStage::Agreed => 3,
+        AgreementStage::Formed => 4,
     }
 }
 
-fn read_stage(r: &mut Reader) -> Decoded<Stage> {
+fn read_stage(r: &mut Reader) -> Decoded<AgreementStage> {
     match r.u8("stage")? {
-        1 => Ok(Stage::Asked),
-        2 => Ok(Stage::Refused),
-        3 => Ok(Stage::Agreed),
-        4 => Ok(Stage::Formed),
+        1 => Ok(AgreementStage::Asked),
+        2 => Ok(AgreementStage::Refused),
+        3 => Ok(AgreementStage::Agreed),
+        4 => Ok(AgreementStage::Formed),
         _ => Err(r.error("stage", DecodeErrorKind::BadValue)),
     }
 }
@@ -276,7 +276,7 @@ fn read_formed(r: &mut Reader) -> Decoded<Option<Epoch>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     fn epoch(n: u64) -> Epoch {
         Epoch {
@@ -291,7 +291,7 @@ mod tests {
         let past = Past { formed: Some(epoch(5)), open: [epoch(6)].into() };
         let heartbeat = Heartbeat {
             round: 9,
-            stage: Stage::Agreed,
+            stage: AgreementStage::Agreed,
             heard: 8,
             confirmed: 7,
             lease: Duration::from_millis(3_000),
@@ -303,11 +303,15 @@ mod tests {
             resigned: [id(2)].into(),
         };
         let rules = Rules { policy: PrimaryPolicy::KeepOldest, quorum: 2 };
-        let reply = Reply { round: 9, stage: Stage::Asked, rules, record: Some(record) };
+        let reply = Reply { round: 9, stage: AgreementStage::Asked, rules, record: Some(record) };
         [
-            Content::Heartbeat(Heartbeat { past: None, stage: Stage::Formed, ..heartbeat.clone() }),
+            Content::Heartbeat(Heartbeat {
+                past: None,
+                stage: AgreementStage::Formed,
+                ..heartbeat.clone()
+            }),
             Content::Heartbeat(heartbeat),
-            Content::Reply(Reply { record: None, stage: Stage::Refused, ..reply.clone() }),
+            Content::Reply(Reply { record: None, stage: AgreementStage::Refused, ..reply.clone() }),
             Content::Reply(reply),
             Content::Resign,
         ]
@@ -339,7 +343,7 @@ mod tests {
         assert_eq!(resign[..], bytes[..]);
         let heartbeat = Heartbeat {
             round: 9,
-            stage: Stage::Formed,
+            stage: AgreementStage::Formed,
             heard: 8,
             confirmed: 7,
             lease: Duration::from_millis(3_000),
@@ -356,7 +360,7 @@ mod tests {
         let view = ViewId { id: 7, creator: id(1) };
         let rules = Rules { policy: PrimaryPolicy::KeepMajority, quorum: 1 };
         let record = Some(Record::default());
-        let reply = Reply { round: 1, stage: Stage::Asked, rules, record };
+        let reply = Reply { round: 1, stage: AgreementStage::Asked, rules, record };
         let mut bytes = PrimaryPayload { view, content: Content::Reply(reply) }.to_bytes().to_vec();
         let end = bytes.len();
         bytes[end - 2..].copy_from_slice(&[255, 255]);

@@ -74,7 +74,7 @@ impl Rules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
     use alloc::vec::Vec;
 
     fn subsets(of: &[Uuid]) -> Vec<BTreeSet<Uuid>> {

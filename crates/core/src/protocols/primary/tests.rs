@@ -2,7 +2,7 @@
 //! directly, so views can arrive in any order or skip some members.
 
 use super::{Minority, Primary, PrimaryConfig, PrimaryPolicy};
-use crate::testing::solo::{Solo, pass_time};
+use crate::testing::test_stack::{TestStack, pass_time};
 use crate::types::capabilities;
 use crate::{AppEvent, Event, MembershipEvent, PrimaryStatus, Rng, Time, Uuid, View};
 use alloc::boxed::Box;
@@ -22,7 +22,7 @@ fn member(n: u64) -> Uuid {
 }
 
 struct Members {
-    all: Vec<Solo>,
+    all: Vec<TestStack>,
     /// The network partition of each member.
     partition: Vec<usize>,
     /// One in this many messages is lost; 0 disables loss.
@@ -32,9 +32,14 @@ struct Members {
 
 impl Members {
     fn new(n: u64, config: &PrimaryConfig) -> Self {
-        let solo =
-            |i| Solo::topped(i, member(i), [Box::new(Primary::new(config.clone())) as _].into());
-        let all: Vec<Solo> = (1..=n).map(solo).collect();
+        let start_member = |i| {
+            TestStack::without_top_probe(
+                i,
+                member(i),
+                [Box::new(Primary::new(config.clone())) as _].into(),
+            )
+        };
+        let all: Vec<TestStack> = (1..=n).map(start_member).collect();
         let partition = [0].repeat(all.len());
         Self { all, partition, loss: 0, rng: Rng::new(7) }
     }
@@ -169,7 +174,7 @@ fn lease_of_resigned_member_is_not_awaited() {
 /// The others proceed without waiting for a resigned member, so it must not declare any view
 /// primary.
 #[test]
-fn resigned_leader_leads_no_later_view() {
+fn leaving_leader_declares_no_later_view_primary() {
     let mut m = Members::keep_majority(3, 2);
     m.install(1, &[0, 1]);
     m.pass(LEASE);
@@ -229,7 +234,7 @@ fn members_without_the_protocol_have_no_vote() {
     m.all.iter_mut().for_each(|s| s.install(Arc::clone(&view)));
     m.pass(ms(100));
     assert_eq!(m.statuses(), [Yes, Yes]);
-    assert!(m.all.iter_mut().flat_map(Solo::sent).all(|s| s.dest != Some(non_voter.into())));
+    assert!(m.all.iter_mut().flat_map(TestStack::sent).all(|s| s.dest != Some(non_voter.into())));
 }
 
 #[test]
@@ -237,7 +242,8 @@ fn differing_rules_are_reported_and_refused() {
     let mut m = Members::keep_majority(2, 2);
     let other =
         PrimaryConfig { policy: PrimaryPolicy::KeepOldest, quorum: 2, ..Default::default() };
-    m.all[1] = Solo::topped(2, member(2), [Box::new(Primary::new(other)) as _].into());
+    m.all[1] =
+        TestStack::without_top_probe(2, member(2), [Box::new(Primary::new(other)) as _].into());
     m.install(1, &[0, 1]);
     m.pass(LEASE);
     assert_eq!(m.statuses(), [No, No]);
@@ -275,7 +281,7 @@ fn refused_view_stops_heartbeats() {
 }
 
 #[test]
-fn claim_expires_with_its_lease() {
+fn primary_status_becomes_unknown_when_lease_expires() {
     let claim = |primary_status| crate::PrimaryClaim {
         is_first: false,
         primary_status,
@@ -348,7 +354,7 @@ fn primary_views_are_unique_and_form_a_chain() {
 }
 
 #[test]
-fn members_leave_minority_but_not_forming_group() {
+fn minority_must_leave_only_after_a_primary_view() {
     let config = PrimaryConfig { quorum: 3, minority: Minority::Leave, ..PrimaryConfig::default() };
     let mut m = Members::new(5, &config);
     let must_leave = |m: &Members| m.all[1].stack.group().primary.is_some_and(|c| c.must_leave());

@@ -6,7 +6,7 @@
 //! members that block them. Unlike flow control, the backlog treats regular and out-of-band
 //! messages alike, because both need a sequence number.
 
-use crate::protocols::flow::{RefusedWhole, fragment_of};
+use crate::protocols::flow::{FragmentRefusal, fragment_of};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::Hints;
 use crate::{
@@ -35,7 +35,7 @@ pub(super) struct Backlog {
     queues: BTreeMap<Option<Uuid>, Queue>,
     bytes: u64,
     messages: u64,
-    refused: RefusedWhole,
+    refused: FragmentRefusal,
     blockings: u64,
     blocked_time: Duration,
 }
@@ -76,7 +76,7 @@ impl Backlog {
             queues: BTreeMap::new(),
             bytes: 0,
             messages: 0,
-            refused: RefusedWhole::default(),
+            refused: FragmentRefusal::default(),
             blockings: 0,
             blocked_time: Duration::ZERO,
         }

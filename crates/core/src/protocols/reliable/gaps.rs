@@ -264,7 +264,7 @@ mod tests {
     const LIMITS: RequestLimits = RequestLimits { bits: 100, lists: 8 };
     const MS: Duration = Duration::from_millis(1);
 
-    fn numbers(lists: &[SeqnoList]) -> Vec<i64> {
+    fn seqnos(lists: &[SeqnoList]) -> Vec<i64> {
         lists.iter().flat_map(SeqnoList::iter).collect()
     }
 
@@ -275,10 +275,10 @@ mod tests {
         let at = |ms: u32| Time::ZERO + MS * ms;
         assert_eq!(g.next_early(MS * 5), Some(at(5)));
         assert!(g.early(at(4), MS * 5, LIMITS).is_empty());
-        assert_eq!(numbers(&g.early(at(5), MS * 5, LIMITS)), [2, 3]);
+        assert_eq!(seqnos(&g.early(at(5), MS * 5, LIMITS)), [2, 3]);
         assert!(g.early(at(9), MS * 5, LIMITS).is_empty());
         assert!(g.round(at(99), MS * 100, LIMITS).is_empty(), "not missing for a whole round");
-        assert_eq!(numbers(&g.round(at(100), MS * 100, LIMITS)), [2, 3]);
+        assert_eq!(seqnos(&g.round(at(100), MS * 100, LIMITS)), [2, 3]);
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
         g.fill(2, at(15));
         for due in [35, 75, 155, 315, 635] {
             assert_eq!(g.next_early(MS * 5), Some(at(due)));
-            assert_eq!(numbers(&g.early(at(due), MS * 5, LIMITS)), [3]);
+            assert_eq!(seqnos(&g.early(at(due), MS * 5, LIMITS)), [3]);
         }
         assert_eq!(g.next_early(MS * 5), None);
     }
@@ -322,7 +322,7 @@ mod tests {
         g.expedite();
         assert_eq!(g.next_early(MS * 5), Some(Time::ZERO + MS));
         assert!(g.early(Time(999_999), MS * 5, LIMITS).is_empty());
-        assert_eq!(numbers(&g.early(Time::ZERO + MS, MS * 5, LIMITS)), [2]);
+        assert_eq!(seqnos(&g.early(Time::ZERO + MS, MS * 5, LIMITS)), [2]);
         g.open(4, 4, Time::ZERO + MS);
         assert_eq!(g.next_early(MS * 5), Some(Time::ZERO + MS * 6), "this gap is not urgent");
     }
@@ -334,7 +334,7 @@ mod tests {
         g.fill(3, Time::ZERO);
         g.fill(1, Time::ZERO);
         g.fill(5, Time::ZERO);
-        assert_eq!(numbers(&g.round(Time(1), Duration::ZERO, LIMITS)), [2, 4]);
+        assert_eq!(seqnos(&g.round(Time(1), Duration::ZERO, LIMITS)), [2, 4]);
         assert_eq!(g.count(), 2);
     }
 
@@ -344,7 +344,7 @@ mod tests {
         g.open(1, 250, Time::ZERO);
         let lists = g.round(Time(1), Duration::ZERO, LIMITS);
         assert_eq!(lists.iter().map(|l| l.size).collect::<Vec<_>>(), [100, 100, 50]);
-        assert_eq!(numbers(&lists), (1..=250).collect::<Vec<_>>());
+        assert_eq!(seqnos(&lists), (1..=250).collect::<Vec<_>>());
         let two = RequestLimits { bits: 100, lists: 2 };
         assert_eq!(g.round(Time(1), Duration::ZERO, two).len(), 2);
     }

@@ -204,7 +204,7 @@ pub(super) fn is_control(m: &Message) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
     use crate::wire::{
         Body, {self},
     };
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn advance_acknowledgement_is_paid_off_first() {
+    fn consumption_first_offsets_acks_sent_in_advance() {
         let mut intake = Intake::new(1, 0);
         let mut b = batch(5);
         intake.pass_up(&mut b, POOL);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn receipts_of_an_earlier_epoch_are_ignored() {
+    fn consumption_receipts_of_an_earlier_epoch_are_ignored() {
         let mut b = batch(2);
         Intake::new(1, 0).pass_up(&mut b, POOL);
         let mut intake = Intake::new(2, 0);

@@ -113,12 +113,12 @@ impl Pattern {
 
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
         let Some(id) = sole_seqno_header(seqno, m) else { return false };
-        self.takes(m.src.as_ref(), id)
+        self.matches_or_init(m.src.as_ref(), id)
     }
 
     /// Returns whether the pattern has this source and protocol id. The first call sets the
     /// pattern.
-    pub(super) fn takes(&mut self, src: Option<&Address>, id: ProtId) -> bool {
+    pub(super) fn matches_or_init(&mut self, src: Option<&Address>, id: ProtId) -> bool {
         match &self.0 {
             Some(common) => common.id == id && common.src.as_ref() == src,
             None => {
@@ -143,7 +143,7 @@ fn sole_seqno_header(seqno: i64, m: &wire::Message) -> Option<ProtId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     fn numbered(seqno: i64) -> wire::Message {
         let header = Header::NakAck(NakAckHeader::Msg(seqno));

@@ -56,8 +56,9 @@ impl PayloadArena {
         kept
     }
 
-    /// Returns the payloads of a message run, ready for storage. The small payloads of a short run
-    /// are copied into one contiguous block, and all others stay in place.
+    /// Returns the payloads of a message run (consecutive multicasts processed as a unit), ready
+    /// for storage. The small payloads of a short run are copied into one contiguous block, and all
+    /// others stay in place.
     pub(super) fn detach_run(&mut self, payloads: &[Bytes]) -> impl Iterator<Item = Bytes> {
         let is_long = payloads.iter().map(Bytes::len).sum::<usize>() >= LONG_RUN;
         let small = move |p: &&Bytes| !is_long && p.len() <= SMALL;

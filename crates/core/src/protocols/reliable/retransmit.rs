@@ -22,7 +22,7 @@ pub(super) const MAX_RESENT: usize = 8192;
 /// Maximum payload retransmitted for one request, in bytes.
 pub(super) const MAX_RESENT_BYTES: usize = 2_000_000;
 
-/// Limits the retransmissions of one turn.
+/// Limits the retransmissions of one turn (event-loop iteration).
 ///
 /// Each request has its own limit, but a packet may contain any number of requests. A requester
 /// whose request exceeds the budget repeats it later.

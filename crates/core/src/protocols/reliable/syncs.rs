@@ -72,7 +72,7 @@ impl Arrivals {
 
 /// The first and last sequence numbers of a sent message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Numbers {
+pub(super) struct SeqnoRange {
     pub(super) first: i64,
     pub(super) last: i64,
 }
@@ -80,7 +80,7 @@ pub(super) struct Numbers {
 /// The unacknowledged synchronous messages of one send window, by RSVP id.
 #[derive(Debug, Default)]
 pub(super) struct OwnSyncs {
-    sent: BTreeMap<i16, Numbers>,
+    sent: BTreeMap<i16, SeqnoRange>,
     /// The RSVP id and number of unsent fragments of each partly sent message, by fragmentation id.
     fragmented: BTreeMap<i64, (i16, i32)>,
 }
@@ -90,7 +90,7 @@ impl OwnSyncs {
     pub(super) fn note(&mut self, m: &wire::Message, seqno: i64) {
         let Some(mark) = mark(m) else { return };
         if let Some(id) = mark.id {
-            self.sent.insert(id, Numbers { first: seqno, last: seqno });
+            self.sent.insert(id, SeqnoRange { first: seqno, last: seqno });
             if let Some(FragHeader { id: fragment, total, .. }) = mark.fragment {
                 self.fragmented.insert(fragment, (id, total - 1));
             }
@@ -98,8 +98,8 @@ impl OwnSyncs {
         }
         let Some(FragHeader { id: fragment, .. }) = mark.fragment else { return };
         let Some((id, left)) = self.fragmented.get_mut(&fragment) else { return };
-        if let Some(numbers) = self.sent.get_mut(id) {
-            numbers.last = seqno;
+        if let Some(seqnos) = self.sent.get_mut(id) {
+            seqnos.last = seqno;
         }
         *left -= 1;
         if *left <= 0 {
@@ -108,7 +108,7 @@ impl OwnSyncs {
     }
 
     /// Returns the sequence numbers of message `id`, if it is completely sent and not yet covered.
-    pub(super) fn numbers(&self, id: i16) -> Option<Numbers> {
+    pub(super) fn seqnos(&self, id: i16) -> Option<SeqnoRange> {
         self.sent.get(&id).filter(|_| self.is_whole(id)).copied()
     }
 
@@ -120,7 +120,7 @@ impl OwnSyncs {
     /// Removes the messages that are covered now that all receivers have everything up to `seqno`,
     /// and returns their ids.
     pub(super) fn covered(&mut self, seqno: i64) -> Vec<i16> {
-        let covered = |(_, n): &(&i16, &Numbers)| seqno.wrapping_sub(n.last) >= 0;
+        let covered = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
         let ids: Vec<i16> = self.sent.iter().filter(covered).map(|(id, _)| *id).collect();
         let ids: Vec<i16> = ids.into_iter().filter(|id| self.is_whole(*id)).collect();
         self.sent.retain(|id, _| !ids.contains(id));
@@ -168,7 +168,7 @@ mod tests {
         for (frag, seqno) in [(0, 4), (1, 6), (2, 7)] {
             own.note(&part(frag, 3), seqno);
         }
-        assert_eq!(own.numbers(7), Some(Numbers { first: 4, last: 7 }));
+        assert_eq!(own.seqnos(7), Some(SeqnoRange { first: 4, last: 7 }));
         assert!(own.covered(6).is_empty());
         assert_eq!(own.covered(7), [7]);
     }
@@ -178,9 +178,9 @@ mod tests {
         let mut own = OwnSyncs::default();
         own.note(&part(0, 2), 1);
         assert!(own.covered(1).is_empty());
-        assert_eq!(own.numbers(7), None, "a partly sent message is not retransmitted");
+        assert_eq!(own.seqnos(7), None, "a partly sent message is not retransmitted");
         own.note(&part(1, 2), 2);
-        assert!(own.numbers(7).is_some());
+        assert!(own.seqnos(7).is_some());
         assert_eq!(own.covered(2), [7]);
     }
 }

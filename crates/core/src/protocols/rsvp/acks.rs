@@ -60,8 +60,9 @@ impl PendingAcks {
     }
 
     /// Returns whether the message `id` of `source` has arrived and is yet to be acknowledged.
-    pub(super) fn owes(&self, source: Source, id: i16) -> bool {
-        self.ahead.iter().any(|a| a.source == source && a.id == id) || self.tracker.owes(source, id)
+    pub(super) fn has_pending_ack(&self, source: Source, id: i16) -> bool {
+        self.ahead.iter().any(|a| a.source == source && a.id == id)
+            || self.tracker.has_pending_ack(source, id)
     }
 
     /// Returns whether no acknowledgement waits for a missing message.
@@ -149,7 +150,7 @@ impl Rsvp {
             }
             SyncLevel::OnDeliver => {
                 m.receipt.rsvp = Some(RsvpTag { id: wire_id });
-                self.acks.tracker.owe(source, wire_id, m.receipt.place, coverage, cx.now);
+                self.acks.tracker.schedule_ack(source, wire_id, m.receipt.place, coverage, cx.now);
                 if cx.armed(ARRIVAL_NOTICE).is_none() {
                     cx.arm(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
                 }
@@ -194,7 +195,8 @@ impl Rsvp {
         };
     }
 
-    /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn.
+    /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn
+    /// (one event-loop iteration).
     pub(super) fn acknowledge_ready(&mut self, cx: &mut Cx<'_>) {
         if self.acks.is_in_order() {
             return;

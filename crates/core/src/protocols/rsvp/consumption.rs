@@ -111,8 +111,9 @@ impl ConsumptionTracker {
         messages.iter_mut().for_each(|m| Self::enter_one(segments, m, streams));
     }
 
-    /// Like [`ConsumptionTracker::enter_all`], for a run of `n` messages. Returns the id of their
-    /// segment, or `None` without counting them if they might not all belong to one.
+    /// Like [`ConsumptionTracker::enter_all`], for a run of `n` messages (consecutive multicasts
+    /// processed as a unit). Returns the id of their segment, or `None` without counting them if
+    /// they might not all belong to one.
     pub(super) fn enter_run(&mut self, source: Source, n: usize) -> Option<u32> {
         let last = &mut self.last_place;
         let segments = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
@@ -142,7 +143,7 @@ impl ConsumptionTracker {
 
     /// Schedules the acknowledgement `id` for when the message counted in segment `place`, and all
     /// messages in `coverage`, are consumed.
-    pub(super) fn owe(
+    pub(super) fn schedule_ack(
         &mut self,
         source: Source,
         id: i16,
@@ -165,7 +166,7 @@ impl ConsumptionTracker {
     }
 
     /// Returns whether the acknowledgement `id` waits for the application.
-    pub(super) fn owes(&self, source: Source, id: i16) -> bool {
+    pub(super) fn has_pending_ack(&self, source: Source, id: i16) -> bool {
         self.of.get(&source).into_iter().flatten().flat_map(|s| &s.owed).any(|o| o.id == id)
     }
 
@@ -316,7 +317,7 @@ mod tests {
         if synchronous {
             m.receipt.rsvp = Some(RsvpTag { id: number as i16 });
             let coverage = streams.coverage_of(ALL.0, &m);
-            tracker.owe(ALL, number as i16, m.receipt.place, coverage, Time::ZERO);
+            tracker.schedule_ack(ALL, number as i16, m.receipt.place, coverage, Time::ZERO);
         }
         Consumed::one(ALL.0, m.receipt)
     }

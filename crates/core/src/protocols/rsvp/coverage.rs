@@ -50,7 +50,7 @@ pub(super) struct Streams {
 
 /// Returns whether every message of `source` up to `number` has been passed to the application.
 ///
-/// Only reliable at the end of a turn, when no batch is on its way up.
+/// Only reliable at the end of a turn (one event-loop iteration), when no batch is on its way up.
 pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
     let (of, multicast) = source;
     let delivered = match cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply }) {

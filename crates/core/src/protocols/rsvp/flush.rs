@@ -18,7 +18,7 @@
 use super::Rsvp;
 use super::consumption::Source;
 use super::coverage::is_delivered;
-use super::flush_payload::{FlushPayload, Positions, Status, Step};
+use super::flush_payload::{FlushMessage, FlushPayload, Positions, Status};
 use super::reports::Reporter;
 use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
 use crate::stack::queued::{Filter, Paths};
@@ -42,7 +42,7 @@ const MAX_FLUSHES_PER_CALLER: usize = 16;
 pub(super) struct Flushes {
     own: BTreeMap<u64, Flush>,
     /// Pending first-phase requests, by caller and flush number.
-    asks: BTreeMap<(Uuid, u64), Ask>,
+    seqno_requests: BTreeMap<(Uuid, u64), ReplyCondition>,
     /// Pending second-phase requests, each with its [`Status::incomplete`] so far.
     targets: BTreeMap<(Uuid, u64), (TargetWait, bool)>,
     last: u64,
@@ -114,8 +114,9 @@ impl Flush {
 
 /// The condition that a first-phase reply waits for.
 #[derive(Clone, Copy, Debug)]
-enum Ask {
-    /// The end of the turn, by which the driver has reported its backlog.
+enum ReplyCondition {
+    /// The end of the turn (one event-loop iteration), by which the driver has reported its
+    /// backlog.
     Received,
     /// The driver has submitted this many requests.
     Submitting(u64),
@@ -175,7 +176,9 @@ impl Rsvp {
         let awaited: Vec<Uuid> = cx.group().members().to_vec();
         let unreplied =
             awaited.iter().copied().filter(|m| *m == local || capabilities::flushes(*m)).collect();
-        self.flushes.asks.insert((local, number), Ask::Numbering(submissions(cx).0));
+        self.flushes
+            .seqno_requests
+            .insert((local, number), ReplyCondition::Numbering(submissions(cx).0));
         let flush = Flush {
             op,
             token: cx.app_token(op),
@@ -194,17 +197,17 @@ impl Rsvp {
     }
 
     /// Replies to the first-phase requests for which all earlier multicasts have sequence numbers.
-    pub(super) fn reply_to_asks(&mut self, cx: &mut Cx<'_>) {
-        if self.flushes.asks.is_empty() {
+    pub(super) fn reply_to_seqno_requests(&mut self, cx: &mut Cx<'_>) {
+        if self.flushes.seqno_requests.is_empty() {
             return;
         }
         let (next_serial, backlog) = submissions(cx);
-        let is_ready = |_: &(Uuid, u64), ask: &mut Ask| loop {
-            *ask = match *ask {
-                Ask::Received => Ask::Submitting(backlog.accepted),
-                Ask::Submitting(count) if backlog.submitted < count => return false,
-                Ask::Submitting(_) => Ask::Numbering(next_serial),
-                Ask::Numbering(before) => {
+        let is_ready = |_: &(Uuid, u64), condition: &mut ReplyCondition| loop {
+            *condition = match *condition {
+                ReplyCondition::Received => ReplyCondition::Submitting(backlog.accepted),
+                ReplyCondition::Submitting(count) if backlog.submitted < count => return false,
+                ReplyCondition::Submitting(_) => ReplyCondition::Numbering(next_serial),
+                ReplyCondition::Numbering(before) => {
                     let earlier =
                         Filter { dest: None, before, paths: Paths::All, accepted_only: true };
                     let above = cx.ask_above(|reply| Query::Queued(earlier, reply)).is_some();
@@ -212,14 +215,14 @@ impl Rsvp {
                 }
             };
         };
-        let ready = remove_if(&mut self.flushes.asks, is_ready);
+        let ready = remove_if(&mut self.flushes.seqno_requests, is_ready);
         for ((caller, number), _) in ready {
             let sent = Positions { view: self.streams.view(), streams: Self::last_seqnos(cx) };
             match caller == cx.local() {
                 true => self.handle_sent(number, caller, &sent, cx),
-                false => {
-                    cx.send_down(FlushPayload { number, step: Step::Sent(sent) }.message(caller))
-                }
+                false => cx.send_down(
+                    FlushPayload { number, step: FlushMessage::Sent(sent) }.message(caller),
+                ),
             }
         }
     }
@@ -249,8 +252,8 @@ impl Rsvp {
         for (number, flush) in self.flushes.own.iter_mut().filter(|(_, f)| f.repeat_at <= now) {
             flush.repeat_at = now + REPEAT_AFTER;
             let (to, step) = match flush.unreplied.is_empty() {
-                false => (flush.unreplied.clone(), Step::Ask),
-                true => (flush.awaited.clone(), Step::Reach(flush.positions())),
+                false => (flush.unreplied.clone(), FlushMessage::RequestSeqnos),
+                true => (flush.awaited.clone(), FlushMessage::Reach(flush.positions())),
             };
             let payload = FlushPayload { number: *number, step };
             for m in to.into_iter().filter(|m| *m != local && capabilities::flushes(*m)) {
@@ -279,13 +282,18 @@ impl Rsvp {
         }
         let number = payload.number;
         match payload.step {
-            Step::Ask if self.flushes.asks.contains_key(&(from, number)) => {}
-            Step::Ask => insert_bounded(&mut self.flushes.asks, (from, number), Ask::Received),
-            Step::Sent(sent) => self.handle_sent(number, from, &sent, cx),
-            Step::Reach(target) => self.await_target(from, number, &target, cx),
-            Step::Reached(status) => self.reached(number, from, Some(status), cx),
-            Step::Probe(position) => self.receive_probe(from, number, &position),
-            Step::Missed => self.missed(from, number, cx),
+            FlushMessage::RequestSeqnos
+                if self.flushes.seqno_requests.contains_key(&(from, number)) => {}
+            FlushMessage::RequestSeqnos => insert_bounded(
+                &mut self.flushes.seqno_requests,
+                (from, number),
+                ReplyCondition::Received,
+            ),
+            FlushMessage::Sent(sent) => self.handle_sent(number, from, &sent, cx),
+            FlushMessage::Reach(target) => self.await_target(from, number, &target, cx),
+            FlushMessage::Reached(status) => self.reached(number, from, Some(status), cx),
+            FlushMessage::Probe(position) => self.receive_probe(from, number, &position),
+            FlushMessage::Missed => self.missed(from, number, cx),
         }
     }
 
@@ -363,7 +371,7 @@ impl Rsvp {
             match caller == local {
                 true => self.reached(number, local, Some(status), cx),
                 false => {
-                    let payload = FlushPayload { number, step: Step::Reached(status) };
+                    let payload = FlushPayload { number, step: FlushMessage::Reached(status) };
                     cx.send_down(payload.message(caller));
                 }
             }
@@ -404,7 +412,7 @@ impl Rsvp {
     /// Stops waiting for the replies of members that left.
     pub(super) fn install_flush_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.flushes.targets.retain(|(caller, _), _| view.contains(*caller));
-        self.flushes.asks.retain(|(caller, _), _| view.contains(*caller));
+        self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.failures_here.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
         // A member that a merge brings back has skipped the messages sent in its absence.
@@ -437,13 +445,13 @@ impl Rsvp {
         for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
             self.end_flush(number, SyncEnd::Closed, cx);
         }
-        self.flushes.asks.clear();
+        self.flushes.seqno_requests.clear();
         self.flushes.targets.clear();
     }
 
     fn end_flush(&mut self, number: u64, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.remove(&number) else { return };
-        self.flushes.asks.remove(&(cx.local(), number));
+        self.flushes.seqno_requests.remove(&(cx.local(), number));
         self.flushes.targets.remove(&(cx.local(), number));
         if self.flushes.own.is_empty() {
             cx.disarm(FLUSH);

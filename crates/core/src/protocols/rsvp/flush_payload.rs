@@ -16,9 +16,9 @@ const ENTRY_LEN: usize = 16 + 8;
 
 /// One step of a flush, or of a [probe](super::probes).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum FlushMessage {
     /// Requests the member's last multicast seqnos.
-    Ask,
+    RequestSeqnos,
     /// The last seqnos of the replying member, of its sequencer, and of the members that do not
     /// support flush.
     Sent(Positions),
@@ -56,7 +56,7 @@ pub(super) struct Status {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FlushPayload {
     pub(super) number: u64,
-    pub(super) step: Step,
+    pub(super) step: FlushMessage,
 }
 
 impl FlushPayload {
@@ -67,7 +67,7 @@ impl FlushPayload {
             .with_header(ProtId::RSVP, Header::Rsvp(header));
         match self.step {
             // Reliable and in order, so that it cannot overtake an acknowledgement.
-            Step::Missed => m.into_control(),
+            FlushMessage::Missed => m.into_control(),
             _ => {
                 m.with_flags(Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE)
             }
@@ -84,12 +84,12 @@ impl FlushPayload {
 impl Encode for FlushPayload {
     fn encode(&self, w: &mut impl Writer) {
         let (kind, list): (u8, &[(Uuid, i64)]) = match &self.step {
-            Step::Ask => (1, &[]),
-            Step::Sent(positions) => (2, &positions.streams),
-            Step::Reach(positions) => (3, &positions.streams),
-            Step::Reached(_) => (4, &[]),
-            Step::Probe(positions) => (5, &positions.streams),
-            Step::Missed => (6, &[]),
+            FlushMessage::RequestSeqnos => (1, &[]),
+            FlushMessage::Sent(positions) => (2, &positions.streams),
+            FlushMessage::Reach(positions) => (3, &positions.streams),
+            FlushMessage::Reached(_) => (4, &[]),
+            FlushMessage::Probe(positions) => (5, &positions.streams),
+            FlushMessage::Missed => (6, &[]),
         };
         w.u8(VERSION);
         w.u8(kind);
@@ -101,11 +101,13 @@ impl Encode for FlushPayload {
             member.encode(w);
             w.i64(*number);
         }
-        if let Step::Sent(positions) | Step::Reach(positions) | Step::Probe(positions) = &self.step
+        if let FlushMessage::Sent(positions)
+        | FlushMessage::Reach(positions)
+        | FlushMessage::Probe(positions) = &self.step
         {
             w.i64(positions.view as i64);
         }
-        if let Step::Reached(status) = &self.step
+        if let FlushMessage::Reached(status) = &self.step
             && *status != Status::default()
         {
             w.i64(status.failures as i64);
@@ -131,17 +133,17 @@ impl Decode for FlushPayload {
             list.push((Uuid::decode(r)?, r.i64("number")?));
         }
         let step = match kind {
-            1 => Step::Ask,
-            2 => Step::Sent(Positions { view: r.i64("view")? as u64, streams: list }),
-            3 => Step::Reach(Positions { view: r.i64("view")? as u64, streams: list }),
-            4 if r.remaining() == 0 => Step::Reached(Status::default()),
-            4 => Step::Reached(Status {
+            1 => FlushMessage::RequestSeqnos,
+            2 => FlushMessage::Sent(Positions { view: r.i64("view")? as u64, streams: list }),
+            3 => FlushMessage::Reach(Positions { view: r.i64("view")? as u64, streams: list }),
+            4 if r.remaining() == 0 => FlushMessage::Reached(Status::default()),
+            4 => FlushMessage::Reached(Status {
                 failures: r.i64("failures")? as u64,
                 not_receiving: r.bool("not receiving")?,
                 incomplete: r.bool("incomplete")?,
             }),
-            5 => Step::Probe(Positions { view: r.i64("view")? as u64, streams: list }),
-            6 => Step::Missed,
+            5 => FlushMessage::Probe(Positions { view: r.i64("view")? as u64, streams: list }),
+            6 => FlushMessage::Missed,
             _ => return Err(r.error("step", DecodeErrorKind::BadValue)),
         };
         Ok(Self { number, step })
@@ -155,10 +157,10 @@ mod tests {
     /// The vectors of docs/reference/wire-extensions.md.
     #[test]
     fn flush_steps_match_the_documented_bytes() {
-        let ask = FlushPayload { number: 5, step: Step::Ask };
+        let ask = FlushPayload { number: 5, step: FlushMessage::RequestSeqnos };
         assert_eq!(ask.to_bytes()[..], [1, 1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0]);
         let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
-        let reach = FlushPayload { number: 5, step: Step::Reach(positions) };
+        let reach = FlushPayload { number: 5, step: FlushMessage::Reach(positions) };
         let mut bytes = alloc::vec![1, 3, 0, 0, 0, 0, 0, 0, 0, 5, 0, 1];
         // JGroups writes the least significant half first.
         bytes.extend(2u64.to_be_bytes());
@@ -171,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_status_follows_the_last_step_unless_it_is_the_default() {
-        let reached = |status| FlushPayload { number: 5, step: Step::Reached(status) };
+        let reached = |status| FlushPayload { number: 5, step: FlushMessage::Reached(status) };
         let plain = [1, 4, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0];
         let failed = [&plain[..], &[0, 0, 0, 0, 0, 0, 0, 2, 1, 0]].concat();
         let status = Status { failures: 2, not_receiving: true, incomplete: false };
@@ -187,7 +189,9 @@ mod tests {
         let probe = [1, 5, 0, 0, 0, 0, 0, 1, 128, 0, 0, 1].into_iter();
         let probe = probe.chain([2u64, 1, 3, 7].into_iter().flat_map(u64::to_be_bytes)).collect();
         let missed = alloc::vec![1, 6, 0, 0, 0, 0, 0, 1, 128, 0, 0, 0];
-        for (step, bytes) in [(Step::Probe(positions), probe), (Step::Missed, missed)] {
+        for (step, bytes) in
+            [(FlushMessage::Probe(positions), probe), (FlushMessage::Missed, missed)]
+        {
             let payload = FlushPayload { number: 0x1_8000, step };
             assert_eq!(payload.to_bytes()[..], bytes[..]);
             assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(payload));

@@ -165,7 +165,7 @@ impl Protocol for Rsvp {
     }
 
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        // A run contains no synchronous messages.
+        // A run (consecutive multicasts processed as a unit) contains no synchronous messages.
         RunFlow::Pass
     }
 
@@ -258,7 +258,7 @@ impl Protocol for Rsvp {
         }
         self.acknowledge_ready(cx);
         self.reply_to_probes(cx);
-        self.reply_to_asks(cx);
+        self.reply_to_seqno_requests(cx);
         self.reply_to_targets(cx);
     }
 

@@ -5,7 +5,7 @@
 //! sender's view and never responds, so the sender probes it (docs/reference/wire-extensions.md).
 
 use super::coverage::Coverage;
-use super::flush_payload::{FlushPayload, Positions, Step};
+use super::flush_payload::{FlushMessage, FlushPayload, Positions};
 use super::{ID_MASK, MAX_OUTSTANDING, Rsvp};
 use crate::stack::queued::{Filter, Path, Paths};
 use crate::types::capabilities;
@@ -41,7 +41,7 @@ impl SyncMulticast {
     }
 }
 
-/// A probe that has arrived in this turn.
+/// A probe that has arrived in this turn (event-loop iteration).
 #[derive(Debug)]
 pub(super) struct Probe {
     from: Uuid,
@@ -65,7 +65,7 @@ impl Rsvp {
             if *member == cx.local() {
                 self.receive_probe(*member, number, &position);
             } else if capabilities::flushes(*member) {
-                let step = Step::Probe(position.clone());
+                let step = FlushMessage::Probe(position.clone());
                 cx.send_down(FlushPayload { number, step }.message(*member));
             }
         }
@@ -90,14 +90,14 @@ impl Rsvp {
         for Probe { from, number, position } in core::mem::take(&mut self.probes) {
             let source = (from, true);
             if !self.streams.has_delivered(source, &position, cx)
-                || self.acks.owes(source, number as i16)
+                || self.acks.has_pending_ack(source, number as i16)
             {
                 continue;
             }
             if from == cx.local() {
                 self.missed(from, number, cx);
             } else if cx.is_member(from) {
-                cx.send_down(FlushPayload { number, step: Step::Missed }.message(from));
+                cx.send_down(FlushPayload { number, step: FlushMessage::Missed }.message(from));
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::{Cluster, tagged};
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::send;
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Body, Flags, Header};
@@ -246,8 +246,8 @@ fn a_large_synchronous_message_is_acknowledged_as_a_whole() {
 }
 
 #[test]
-fn a_foreign_id_is_echoed_whole() {
-    let mut s = Solo::new(1, [Box::new(Rsvp::new(RsvpConfig::default())) as Box<_>].into());
+fn foreign_request_id_is_echoed_unchanged() {
+    let mut s = TestStack::new(1, [Box::new(Rsvp::new(RsvpConfig::default())) as Box<_>].into());
     s.install(view(1, &[1, 2]));
     let header = RsvpHeader { kind: RsvpKind::Request, id: -1 };
     let m = wire::Message::multicast(Body::bytes(&b"x"[..]))
@@ -445,7 +445,8 @@ fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     // The response to a probe. The serial number of the first message is 0 or 1.
     for serial in 0..2 {
         let number = serial << 16 | u64::from(with_level(0, SyncLevel::OnDeliver) as u16);
-        let response = flush_payload::FlushPayload { number, step: flush_payload::Step::Missed };
+        let response =
+            flush_payload::FlushPayload { number, step: flush_payload::FlushMessage::Missed };
         c.send(1, response.message(c.id(0)));
     }
     c.step();

@@ -157,7 +157,7 @@ impl Delivering {
     }
 
     /// Returns whether `m` was the sequencer in an earlier view and is not in the installed one.
-    pub(super) fn is_relieved(&self, m: Uuid) -> bool {
+    pub(super) fn is_departed_sequencer(&self, m: Uuid) -> bool {
         self.relieved.contains(&m)
     }
 
@@ -492,13 +492,13 @@ impl Sequencer {
 /// stream.
 fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
     let sequencer = before.coordinator();
-    let stays = |m: Uuid| view.contains(m) && view.together(local, m);
+    let retain_or_settle = |m: Uuid| view.contains(m) && view.together(local, m);
     view.is_merge()
         && view.contains(sequencer)
-        && (view.coordinator() != sequencer || !stays(sequencer))
+        && (view.coordinator() != sequencer || !retain_or_settle(sequencer))
         && capabilities::is_rgroups(sequencer)
         && !capabilities::repairs_tails(local)
-        && before.members.iter().any(|m| *m != local && stays(*m))
+        && before.members.iter().any(|m| *m != local && retain_or_settle(*m))
 }
 
 /// Returns whether `m` is not a member yet and joins with the pending view.

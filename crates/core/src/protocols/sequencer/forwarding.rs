@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 /// This member's multicasts that are in flight or unsent.
 #[derive(Debug, Default)]
-pub(super) struct Own {
+pub(super) struct OwnMessages {
     /// The last seqno used. It survives a restart of the stack, because other members may remember
     /// it.
     last: i64,
@@ -97,7 +97,7 @@ pub(super) struct Returned {
     pub(super) passed_over: u64,
 }
 
-impl Own {
+impl OwnMessages {
     pub(super) fn len(&self) -> usize {
         self.messages.len()
     }
@@ -153,7 +153,7 @@ impl Own {
     }
 
     /// Returns the leading unsent messages that can be sent together.
-    pub(super) fn next_bare(&self) -> impl Iterator<Item = Wrapped<'_>> {
+    pub(super) fn next_plain_messages(&self) -> impl Iterator<Item = Wrapped<'_>> {
         self.messages.range(self.sent_count..).map_while(OwnMessage::bare)
     }
 
@@ -182,9 +182,10 @@ impl Own {
     fn give_up(&mut self, at: usize, why: &SendRefusal, cx: &mut Cx<'_>) {
         let of = |s: &OwnMessage| fragment_id(&s.message);
         let Some(first) = self.messages.get(at) else { return };
-        let whole = of(first);
+        let first_fragment_id = of(first);
         let rest = self.messages.iter().skip(at + 1);
-        let more = rest.take_while(|s| whole.is_some() && of(s) == whole).count();
+        let more =
+            rest.take_while(|s| first_fragment_id.is_some() && of(s) == first_fragment_id).count();
         for entry in self.messages.drain(at..=at + more) {
             self.waiting_bytes -= entry.message.length() as u64;
             if let Some(token) = entry.token {
@@ -250,7 +251,7 @@ impl Own {
     }
 
     /// Goes back to the first fragment of a message that has come back in part. Call
-    /// [`Own::restart`] next.
+    /// [`OwnMessages::restart`] next.
     pub(super) fn rewind(&mut self) {
         let unfinished = self.messages.front().and_then(|s| fragment_id(&s.message));
         for entry in self.head.drain(..).rev().filter(|s| fragment_id(&s.message) == unfinished) {
@@ -371,7 +372,7 @@ impl Sequencer {
                 cx.arm(REPEAT, cx.now + REPEAT_AFTER);
             }
             if !budget.admits(m.length(), cx) {
-                return self.send_blocked(m, Origin::Own, cx);
+                return self.send_blocked(m, Origin::OwnMessages, cx);
             }
             cx.send_down(m);
             self.own.admitted(cx);
@@ -406,7 +407,7 @@ impl Sequencer {
         self.counters.passed_over += returned.passed_over;
         let awaited = self.own.take(seqno, cx);
         if let Some(blocked) =
-            self.in_flow_control.as_mut().filter(|l| matches!(l.origin, Origin::Own))
+            self.in_flow_control.as_mut().filter(|l| matches!(l.origin, Origin::OwnMessages))
             && self.own.next().map(|s| s.seqno) != next
         {
             blocked.origin = Origin::Nothing;
@@ -420,7 +421,7 @@ impl Sequencer {
         let Some(at) = self.own.messages.iter().position(waits) else { return };
         // Flow control withdraws the message that is queued there.
         let in_flow_control =
-            self.in_flow_control.as_ref().is_some_and(|l| matches!(l.origin, Origin::Own));
+            self.in_flow_control.as_ref().is_some_and(|l| matches!(l.origin, Origin::OwnMessages));
         if in_flow_control && at == self.own.sent_count {
             return;
         }

@@ -27,9 +27,9 @@ mod tests;
 mod uniform;
 
 pub(crate) use fragments::ordered_fragment;
-pub(crate) use stale_order::void_if_relieved;
+pub(crate) use stale_order::void_if_sequencer_replaced;
 
-use crate::protocols::flow::RefusedWhole;
+use crate::protocols::flow::FragmentRefusal;
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
@@ -43,7 +43,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use delivering::Delivering;
-use forwarding::{Own, Pace};
+use forwarding::{OwnMessages, Pace};
 use ordering::{Forwarded, Ordering};
 use uniform::{ADVANCE, Uniform};
 
@@ -85,14 +85,14 @@ pub struct Sequencer {
     config: SequencerConfig,
     /// The installed view; `None` before the first.
     view: Option<Arc<View>>,
-    own: Own,
+    own: OwnMessages,
     ordering: Ordering,
     delivering: Delivering,
     uniform: Uniform,
     /// The message that was passed to flow control and is not admitted yet.
     in_flow_control: Option<BlockedMessage>,
     next_key: u64,
-    refused: RefusedWhole,
+    refused: FragmentRefusal,
     /// The maximum cost of a multicast in bytes, assuming that the sequencer is configured like
     /// this member.
     max_cost: u64,
@@ -114,7 +114,7 @@ struct BlockedMessage {
 #[derive(Debug)]
 enum Origin {
     /// This member's first unsent message.
-    Own,
+    OwnMessages,
     /// Another member's message, which counts as consumed once it is sent.
     Forwarded(Forwarded),
     /// A message of this member that has come back in the meantime.
@@ -143,11 +143,11 @@ impl Sequencer {
             uniform: Uniform::new(config.uniform),
             config,
             view: None,
-            own: Own::default(),
+            own: OwnMessages::default(),
             ordering: Ordering::default(),
             in_flow_control: None,
             next_key: 1,
-            refused: RefusedWhole::default(),
+            refused: FragmentRefusal::default(),
             max_cost: u64::MAX,
             was_full: false,
             counters: Counters::default(),
@@ -227,7 +227,7 @@ impl Sequencer {
         let key = self.next_key;
         self.next_key += 1;
         let op = match origin {
-            Origin::Own => self.own.next_op(),
+            Origin::OwnMessages => self.own.next_op(),
             Origin::Forwarded(_) | Origin::Nothing => None,
         };
         let dest = m.dest.as_ref().and_then(wire::Address::uuid);
@@ -249,7 +249,8 @@ impl Sequencer {
         }
         self.uniform.leave_view(view, cx);
         // Without tail repair, a returning sequencer must distinguish new forwards from late ones.
-        let returns = self.delivering.is_relieved(next) && !capabilities::repairs_tails(local);
+        let returns =
+            self.delivering.is_departed_sequencer(next) && !capabilities::repairs_tails(local);
         if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
             self.ordering.end_term(before);
             stale_order::announce_end_of_term(view, cx);
@@ -438,12 +439,14 @@ impl Protocol for Sequencer {
             return;
         };
         match (origin, result) {
-            (Origin::Own, Ok(())) => self.own.admitted(cx),
+            (Origin::OwnMessages, Ok(())) => self.own.admitted(cx),
             // The sequencer is gone, so the message goes to the next one.
-            (Origin::Own, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
+            (Origin::OwnMessages, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
             // A view change returned the message. It goes first in the new view.
-            (Origin::Own, Err(SendRefusal::WouldBlock { .. })) => self.ordering.requeue_own(),
-            (Origin::Own, Err(why)) => self.own.give_up_next(why, cx),
+            (Origin::OwnMessages, Err(SendRefusal::WouldBlock { .. })) => {
+                self.ordering.requeue_own()
+            }
+            (Origin::OwnMessages, Err(why)) => self.own.give_up_next(why, cx),
             (Origin::Forwarded(f), Err(SendRefusal::WouldBlock { .. })) => {
                 self.requeue(f, cx);
             }

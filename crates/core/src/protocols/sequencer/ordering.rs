@@ -18,7 +18,8 @@ use bytes::{Bytes, BytesMut};
 /// messages that are forwarded together.
 const MAX_HELD: usize = 1 << 20;
 
-/// The payload bytes after which a run ends and the next one begins.
+/// The payload bytes after which a run (consecutive multicasts processed as a unit) ends and the
+/// next one begins.
 const MAX_RUN_BYTES: usize = 256_000;
 
 /// The messages that wait to be ordered.
@@ -43,7 +44,7 @@ pub(super) struct Ordering {
 #[derive(Debug)]
 enum Slot {
     /// This member's next message.
-    Own,
+    OwnMessages,
     /// Another member's message.
     Of(Forwarded),
 }
@@ -112,20 +113,20 @@ impl Ordering {
     }
 
     pub(super) fn queue_own(&mut self) {
-        self.queue.push_back(Slot::Own);
+        self.queue.push_back(Slot::OwnMessages);
     }
 
     /// Requeues this member's message that had no credit in the previous view.
     pub(super) fn requeue_own(&mut self) {
         if self.is_sequencer {
-            self.queue.push_front(Slot::Own);
+            self.queue.push_front(Slot::OwnMessages);
         }
     }
 
     /// Makes this member the sequencer, and queues its `own` waiting messages first.
     pub(super) fn take_over(&mut self, own: usize) {
         self.is_sequencer = true;
-        self.queue.extend((0..own).map(|_| Slot::Own));
+        self.queue.extend((0..own).map(|_| Slot::OwnMessages));
     }
 
     /// Queues the forwards that arrived before the view.
@@ -154,10 +155,10 @@ impl Ordering {
     /// them.
     pub(super) fn forget_leavers(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.queue.retain(|t| match t {
-            Slot::Own => true,
-            Slot::Of(f) => stays(f, view, cx),
+            Slot::OwnMessages => true,
+            Slot::Of(f) => retain_or_settle(f, view, cx),
         });
-        self.held.retain(|f| stays(f, view, cx));
+        self.held.retain(|f| retain_or_settle(f, view, cx));
         self.former_clients.retain(|m| view.contains(*m));
     }
 
@@ -207,12 +208,12 @@ pub(super) fn view_number(view: &View) -> i64 {
     i64::try_from(view.id.id).unwrap_or(i64::MAX)
 }
 
-fn stays(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
-    let stays = view.contains(f.from);
-    if !stays {
+fn retain_or_settle(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
+    let retain_or_settle = view.contains(f.from);
+    if !retain_or_settle {
         f.settle(cx);
     }
-    stays
+    retain_or_settle
 }
 
 fn settle(c: Consumed, cx: &mut Cx<'_>) {
@@ -292,7 +293,8 @@ impl Sequencer {
     }
 
     /// Drops the held forwards that were delivered through another sequencer in the meantime, if
-    /// their sender repairs tails and so has delivered them too.
+    /// their sender takes part in the agreement on the last multicasts of departed members, and so
+    /// has delivered them too.
     ///
     /// Any other sender may still need the message to be ordered again, so it is kept, unless it
     /// was meant for an earlier term. Its credit is returned anyway, because the view may never
@@ -329,12 +331,12 @@ impl Sequencer {
             }
             let Some(slot) = self.ordering.queue.pop_front() else { break };
             match slot {
-                Slot::Own => {
+                Slot::OwnMessages => {
                     // A withdrawn message leaves its slot in the queue.
                     let Some(m) = self.own.broadcast_next() else { continue };
                     self.counters.broadcast += 1;
                     if !budget.admits(m.length(), cx) {
-                        self.send_blocked(m, Origin::Own, cx);
+                        self.send_blocked(m, Origin::OwnMessages, cx);
                         break;
                     }
                     cx.send_down(m);
@@ -368,14 +370,16 @@ impl Sequencer {
         while let Some(slot) = self.ordering.queue.front().filter(|_| bytes < MAX_RUN_BYTES) {
             let payload = match slot {
                 Slot::Of(f) => f.bare().cloned(),
-                Slot::Own => {
-                    self.own.next_bare().next().map(|own| wrap(own, &mut self.ordering.chunk))
-                }
+                Slot::OwnMessages => self
+                    .own
+                    .next_plain_messages()
+                    .next()
+                    .map(|own| wrap(own, &mut self.ordering.chunk)),
             };
             let Some(payload) = payload.filter(|p| budget.admits(p.len(), cx)) else { break };
             match slot {
                 Slot::Of(f) => f.add_to(settled),
-                Slot::Own => self.own.admitted(cx),
+                Slot::OwnMessages => self.own.admitted(cx),
             }
             self.ordering.queue.pop_front();
             bytes += payload.len();

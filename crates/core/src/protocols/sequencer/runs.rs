@@ -1,4 +1,4 @@
-//! Total order for message runs (decision 045).
+//! Total order for message runs (consecutive multicasts processed as a unit) (decision 045).
 //!
 //! Plain multicasts that are queued together are concatenated into one forward to an rgroups
 //! sequencer. The sequencer multicasts each separately, as JGroups does, but they pass through the
@@ -6,7 +6,7 @@
 
 use super::delivering::settle;
 use super::{Budget, Sequencer};
-use crate::protocols::flow::RefusedWhole;
+use crate::protocols::flow::FragmentRefusal;
 use crate::types::capabilities;
 use crate::types::message_run::{Account, Order, message_of};
 use crate::wire::header::SequencerKind;
@@ -33,7 +33,7 @@ impl Sequencer {
             return RunFlow::Split;
         }
         // A run contains no fragments.
-        self.refused = RefusedWhole::default();
+        self.refused = FragmentRefusal::default();
         for payload in run.payloads.drain(..) {
             self.queue(Message { serial: run.serial, ..message_of(payload, false).into() }, cx);
         }
@@ -59,7 +59,7 @@ impl Sequencer {
             _ => return false,
         };
         let (mut together, mut length) = (Vec::new(), 0);
-        for own in self.own.next_bare() {
+        for own in self.own.next_plain_messages() {
             let more = own.encoded_len();
             if length + more > max_len || !budget.admits(more, cx) {
                 break;

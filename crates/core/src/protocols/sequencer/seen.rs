@@ -104,10 +104,10 @@ impl Seen {
 mod tests {
     use super::*;
     use crate::testing::cluster::tagged;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     #[test]
-    fn highest_seqno_covers_all_of_an_rgroups_member() {
+    fn lower_seqnos_of_rgroups_sender_count_as_delivered() {
         let mut seen = Seen::new(10);
         assert!(seen.note(tagged(1), 5) && seen.note(tagged(1), 7));
         assert!([5, 6, 7, i64::MIN].iter().all(|n| seen.has(tagged(1), *n)));

@@ -18,7 +18,7 @@ const VOID: u8 = 4;
 
 /// Marks a multicast that waited for the installed view as void, if this member ordered it and the
 /// view has replaced this member as the sequencer or reunited it with the author.
-pub(crate) fn void_if_relieved(m: &mut wire::Message, cx: &Cx<'_>) {
+pub(crate) fn void_if_sequencer_replaced(m: &mut wire::Message, cx: &Cx<'_>) {
     let members = cx.group().members();
     // An author that a merge brings back forwards the message again, unless its partition has
     // delivered it.
@@ -67,7 +67,7 @@ mod tests {
 
     /// The vector of docs/reference/wire-extensions.md.
     #[test]
-    fn the_end_of_a_term_matches_the_documented_bytes() {
+    fn end_of_term_marker_matches_documented_bytes() {
         let m = end_of_term(9);
         let Some(Header::Sequencer2(header)) = m.headers.get(ProtId::SEQUENCER2) else {
             panic!("no SEQUENCER2 header");

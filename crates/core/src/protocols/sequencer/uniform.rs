@@ -1,10 +1,10 @@
 //! Uniform total order: a message is delivered only once every member has received it (decision
 //! 039; "safe" delivery in Totem and Spread).
 //!
-//! Members report their position in the sequencer's stream once per turn, and the sequencer
-//! multicasts the minimum. Reporting is on demand: a member with `uniform` set reports first in
-//! each view, and the others follow. Messages that are still held when the view ends are delivered
-//! after [`AppEvent::NotUniform`].
+//! Members report their position in the sequencer's stream once per turn (one event-loop
+//! iteration), and the sequencer multicasts the minimum. Reporting is on demand: a member with
+//! `uniform` set reports first in each view, and the others follow. Messages that are still held
+//! when the view ends are delivered after [`AppEvent::NotUniform`].
 
 use crate::types::capabilities;
 use crate::types::message::multicast_number;
@@ -108,7 +108,7 @@ impl Uniform {
         self.held.push_back(Held { messages: Ordered::Batch(batch), first, last });
     }
 
-    /// Like [`Uniform::deliver`], for a run.
+    /// Like [`Uniform::deliver`], for a run (consecutive multicasts processed as a unit).
     pub(super) fn deliver_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
         match run.span().filter(|_| self.enabled) {
             Some((_, first, last)) => {

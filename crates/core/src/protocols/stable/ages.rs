@@ -74,7 +74,7 @@ impl Ages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::test_stack::{id, view};
     use crate::wire::SeqnoPair;
     use core::time::Duration;
 

@@ -37,7 +37,7 @@ impl Stable {
             self.send_result(view, &round, number, &stable, cx);
         }
         self.vectors.add(number, stable.clone(), true);
-        self.agreed(view, &stable, cx);
+        self.apply_stability(view, &stable, cx);
     }
 
     /// Sends the stability vector to all other members.

@@ -255,7 +255,7 @@ impl Stable {
 
     /// Applies a stability vector. Bytes received after this member's vote are not covered by it
     /// and count towards the next report.
-    fn agreed(&mut self, view: &View, stable: &ReferenceDigest, cx: &mut Cx<'_>) {
+    fn apply_stability(&mut self, view: &View, stable: &ReferenceDigest, cx: &mut Cx<'_>) {
         let Some(full) = stable.resolve(view) else { return };
         self.bytes = self.since_vote.take().unwrap_or(0);
         self.ages.stable(view, stable);
@@ -312,7 +312,7 @@ impl Stable {
             }
             Some(Decoded::NamedResult(digest)) if from == coordinator => {
                 self.counters.stability_received += 1;
-                self.agreed(&view, &digest, cx);
+                self.apply_stability(&view, &digest, cx);
             }
             // Any member may forward a vector, because stable messages remain stable.
             Some(Decoded::Vector(number, changes)) if is_member && !collects => {
@@ -322,7 +322,7 @@ impl Stable {
                 match self.vectors.read(&changes, &view) {
                     Ok(digest) => {
                         self.counters.stability_received += 1;
-                        self.agreed(&view, &digest, cx);
+                        self.apply_stability(&view, &digest, cx);
                         self.vectors.add(number, digest, false);
                     }
                     // The next report will name the base that this member has.

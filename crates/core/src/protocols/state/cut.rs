@@ -1,4 +1,5 @@
-//! Decides when a provider can cut its history, and computes the digest of the cut.
+//! Decides when a provider can take a cut (the seqnos that the state includes), and computes its
+//! digest.
 //!
 //! A digest has one seqno per sender. A cut is therefore exact only if one seqno describes the
 //! messages delivered from each sender, and the requester can receive every later message.
@@ -109,7 +110,7 @@ impl PartialMessages {
     }
 }
 
-/// A snapshot of this member's delivery progress at the end of a turn.
+/// A snapshot of this member's delivery progress at the end of a turn (one event-loop iteration).
 #[derive(Debug)]
 pub(super) struct History {
     delivered: Digest,
@@ -192,9 +193,9 @@ impl History {
     /// also lists former members. A JGroups requester would create windows for them.
     pub(super) fn digest_for(&self, requester: Uuid, wanted: &Digest) -> Digest {
         let mut digest = self.delivered.clone();
-        let gone = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
+        let take_departed = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
         for (age, &(m, delivered)) in
-            gone.enumerate().filter(|_| capabilities::is_rgroups(requester))
+            take_departed.enumerate().filter(|_| capabilities::is_rgroups(requester))
         {
             if age < RECENT_FORMER || wanted.get(m).is_some() {
                 digest.set(m, SeqnoPair { delivered, received: delivered });

@@ -7,7 +7,8 @@
 //!
 //! A streamed transfer completes when the application has consumed the whole state
 //! ([`super::receive`]). If the provider leaves, refuses or stops responding, the transfer restarts
-//! from the beginning with the next member, because that member's state has a different cut.
+//! from the beginning with the next member, because that member's state has a different cut (the
+//! seqnos that the state includes).
 
 use super::applied::Applied;
 use super::cut::{Cut, PartialMessages};
@@ -392,10 +393,10 @@ impl StateTransfer {
                 // A provider that returns in a merge had excluded this member and discarded the
                 // request.
                 let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
-                let gone = a.step.provider().is_some_and(lost);
+                let take_departed = a.step.provider().is_some_and(lost);
                 // The provider is no longer needed once it has sent the whole state.
                 let needed = !matches!(&a.step, Step::Receiving(i) if i.sent_all);
-                if gone && needed {
+                if take_departed && needed {
                     self.ask_another(StateOutcome::Left, cx);
                 }
                 Flow::Stop
@@ -457,7 +458,7 @@ impl StateTransfer {
     /// the messages that the last state contains.
     pub(super) fn hold(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let Fetch::Fetching(a) = &mut self.fetch else {
-            return self.leave_out(batch, cx);
+            return self.filter_batch(batch, cx);
         };
         let mut taken = batch.like();
         batch.take_all().into_iter().for_each(|m| taken.push(m));
@@ -469,13 +470,13 @@ impl StateTransfer {
     }
 
     /// Returns whether multicasts of `src` may have to be held or filtered.
-    pub(super) fn concerns(&self, src: Uuid) -> bool {
-        matches!(self.fetch, Fetch::Fetching(_)) || self.contained.concerns(src)
+    pub(super) fn filters_sender(&self, src: Uuid) -> bool {
+        matches!(self.fetch, Fetch::Fetching(_)) || self.contained.filters_sender(src)
     }
 
     /// Discards the messages that the state contains, and reports those that are missing from it.
-    fn leave_out(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let left_out = self.contained.leave_out(batch);
+    fn filter_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        let left_out = self.contained.filter_batch(batch);
         for owed in left_out.owed {
             self.counters.left_out += 1;
             cx.mark_consumed(owed);
@@ -500,7 +501,7 @@ impl StateTransfer {
             match item {
                 Item::Messages(mut batch) => {
                     if batch.multicast {
-                        self.leave_out(&mut batch, cx);
+                        self.filter_batch(&mut batch, cx);
                     }
                     cx.deliver_up(batch);
                 }

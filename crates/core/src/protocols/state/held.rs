@@ -124,7 +124,8 @@ impl Held {
 #[derive(Debug, Default)]
 pub(super) struct Contained {
     upto: BTreeMap<Uuid, i64>,
-    /// Senders from which a regular message beyond the state arrived in this turn.
+    /// Senders from which a regular message beyond the state arrived in this turn (one event-loop
+    /// iteration).
     passed: Vec<Uuid>,
     pub(super) applied: Applied,
     /// The application's current contents: its last state and the messages delivered since.
@@ -133,7 +134,7 @@ pub(super) struct Contained {
 
 /// The messages of a batch that are not delivered because of a state.
 #[derive(Debug, Default)]
-pub(super) struct LeftOut {
+pub(super) struct Filtered {
     pub(super) owed: Vec<Consumed>,
     /// The number of these messages that are [`Inclusion::Missing`].
     pub(super) missing: u64,
@@ -173,15 +174,15 @@ impl Contained {
     }
 
     /// Returns whether messages of `src` must still be checked against the state.
-    pub(super) fn concerns(&self, src: Uuid) -> bool {
+    pub(super) fn filters_sender(&self, src: Uuid) -> bool {
         self.upto.contains_key(&src)
     }
 
     /// Removes from `batch` the messages that the state contains or that can no longer be delivered
     /// in order. RPC requests are marked instead, because their callers wait for a response.
-    pub(super) fn leave_out(&mut self, batch: &mut Batch) -> LeftOut {
+    pub(super) fn filter_batch(&mut self, batch: &mut Batch) -> Filtered {
         let (src, oob) = (batch.src, batch.oob);
-        let mut left_out = LeftOut::default();
+        let mut left_out = Filtered::default();
         if !oob && self.upto.is_empty() && batch.messages().iter().all(|m| m.ordered.is_none()) {
             if let Some((of, n)) = batch.messages().iter().filter_map(|m| m.numbered(src)).max() {
                 self.contents.add(of, n);

@@ -68,7 +68,12 @@ impl Incoming {
 
     /// Records that the application has consumed the state up to offset `upto`, and returns the
     /// credit that this frees. With `by_socket`, the application received the bytes itself.
-    pub(super) fn took(&mut self, upto: u64, by_socket: bool, now: Time) -> Vec<Consumed> {
+    pub(super) fn on_consumed_up_to(
+        &mut self,
+        upto: u64,
+        by_socket: bool,
+        now: Time,
+    ) -> Vec<Consumed> {
         if by_socket {
             self.arrived = self.arrived.max(upto);
         }

@@ -1,9 +1,9 @@
 //! State transfer: JGroups `STATE_TRANSFER`, `STATE` and `STATE_SOCK`.
 //!
-//! The provider *cuts* its history: at the end of a turn, it takes the digest of the delivered
-//! messages and appends the request to the event queue. When the application reads the request, it
-//! has therefore seen exactly the messages in the digest ([`serve`]). [`cut`] decides when a cut is
-//! possible.
+//! The provider *cuts* its history: at the end of a turn (one event-loop iteration), it takes the
+//! digest of the delivered messages and appends the request to the event queue. When the
+//! application reads the request, it has therefore seen exactly the messages in the digest
+//! ([`serve`]). [`cut`] decides when a cut is possible.
 //!
 //! The requester holds multicasts and views from the time of its request. It discards the messages
 //! that the state contains, whether they are held or arrive later, and delivers the others after
@@ -56,7 +56,7 @@ const FLUSH: TimerKey = TimerKey(1);
 /// The next idle timeout of an outgoing stream.
 const STREAMS: TimerKey = TimerKey(2);
 /// Resumes outgoing streams after flow control has admitted chunks.
-const MORE: TimerKey = TimerKey(3);
+const RESUME_STREAMS: TimerKey = TimerKey(3);
 
 /// The state transfer layer. See the module documentation.
 #[derive(Debug)]
@@ -157,7 +157,7 @@ impl StateTransfer {
         for token in self.serving.close() {
             cx.resolve(token, Err(SendRefusal::Closed));
         }
-        for timer in [FETCH, FLUSH, STREAMS, MORE] {
+        for timer in [FETCH, FLUSH, STREAMS, RESUME_STREAMS] {
             cx.disarm(timer);
         }
     }
@@ -199,7 +199,7 @@ impl Protocol for StateTransfer {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        let passes = !self.concerns(run.numbered_by())
+        let passes = !self.filters_sender(run.numbered_by())
             && run
                 .own_span()
                 .is_none_or(|(first, last)| self.contained.applied.advance(run.src, first, last));
@@ -249,8 +249,8 @@ impl Protocol for StateTransfer {
                 self.contained.contents.enter(view);
                 self.contained.applied.enter(view);
                 self.unfinished.retain(|m| view.contains(*m));
-                for gone in self.serving.gone(view) {
-                    self.abandon(gone, "the requester left the group", cx);
+                for take_departed in self.serving.take_departed(view) {
+                    self.abandon(take_departed, "the requester left the group", cx);
                 }
                 self.fetch_in_view(view, cx)
             }
@@ -262,7 +262,7 @@ impl Protocol for StateTransfer {
         match key {
             FETCH => self.fetch_timer(cx),
             STREAMS => self.watch_streams(cx),
-            MORE => self.pump_all(cx),
+            RESUME_STREAMS => self.pump_all(cx),
             // FLUSH only forces a turn; `end_turn` then checks the waiting requests.
             _ => {}
         }

@@ -32,7 +32,7 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
 
 /// The bit that distinguishes the send tokens of chunks from those of whole states.
-pub(super) const PART: u64 = 1 << 63;
+pub(super) const CHUNK_TOKEN_BIT: u64 = 1 << 63;
 
 /// The stream that responds to one request.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Outgoing {
     sent: u64,
     /// Whether the application supplied the state in one piece, in which case it gets no progress
     /// events.
-    whole: bool,
+    in_one_piece: bool,
     limit: SendLimit,
     end: End,
     /// The last activity of the requester or the application.
@@ -91,7 +91,7 @@ impl StateTransfer {
         &mut self,
         to: Uuid,
         socket: Option<core::net::SocketAddr>,
-        whole: bool,
+        in_one_piece: bool,
         cx: &mut Cx<'_>,
     ) {
         let Some(Step::Asked { request, cut }) = self.serving.open.remove(&to) else { return };
@@ -115,7 +115,7 @@ impl StateTransfer {
             request,
             queue: VecDeque::new(),
             sent: 0,
-            whole,
+            in_one_piece,
             limit,
             end: End::Open,
             last_activity: cx.now,
@@ -177,12 +177,12 @@ impl StateTransfer {
                 SendLimit::Window { .. } => exempt(&mut m, to),
                 SendLimit::Credit { unadmitted } => {
                     *unadmitted += 1;
-                    m.token = Some(cx.own_token(PART | out.request));
+                    m.token = Some(cx.own_token(CHUNK_TOKEN_BIT | out.request));
                 }
             }
             cx.send_down(m);
         }
-        if out.sent > before && !out.whole {
+        if out.sent > before && !out.in_one_piece {
             cx.notify_app(AppEvent::StateSent { request: out.request, bytes: out.sent });
         }
         self.counters.bytes_sent += out.sent - before;
@@ -221,7 +221,7 @@ impl StateTransfer {
         how: &Result<(), SendRefusal>,
         cx: &mut Cx<'_>,
     ) {
-        let request = key & !PART;
+        let request = key & !CHUNK_TOKEN_BIT;
         let of = |s: &Step| matches!(s, Step::Streaming(out) if out.request == request);
         let found = self.serving.open.iter_mut().find(|(_, s)| of(s));
         let Some((to, Step::Streaming(out))) = found else { return };
@@ -232,7 +232,7 @@ impl StateTransfer {
                 *unadmitted = unadmitted.saturating_sub(1);
                 // Deferred to preserve order: other chunks of the same burst may not have been sent
                 // yet.
-                cx.arm(super::MORE, cx.now);
+                cx.arm(super::RESUME_STREAMS, cx.now);
             }
             (Ok(()), SendLimit::Window { .. }) => {}
             (Err(_), _) => self.abandon(to, "failed to send a chunk", cx),

@@ -99,14 +99,14 @@ impl StateTransfer {
         match &t.taken {
             Taken::Bytes(upto) => {
                 let by_socket = self.settings.dialect == Dialect::Socket;
-                for owed in i.took(*upto, by_socket, cx.now) {
+                for owed in i.on_consumed_up_to(*upto, by_socket, cx.now) {
                     cx.mark_consumed(owed);
                 }
                 self.update_window(cx);
             }
             Taken::All => {
                 (i.taken_all, i.last_progress) = (true, cx.now);
-                for owed in i.took(u64::MAX, false, cx.now) {
+                for owed in i.on_consumed_up_to(u64::MAX, false, cx.now) {
                     cx.mark_consumed(owed);
                 }
                 self.complete(cx);

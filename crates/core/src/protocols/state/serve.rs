@@ -1,8 +1,9 @@
 //! The provider's side of a state transfer.
 //!
-//! A request waits until the history can be cut ([`super::cut`]). It also waits while this member
-//! is fetching a state itself, because its application lacks the held messages. Both waits have a
-//! timeout. The provider then cuts its history and requests the state from the application.
+//! A request waits until the provider can cut its history, that is, fix the seqnos that the state
+//! includes ([`super::cut`]). It also waits while this member is fetching a state itself, because
+//! its application lacks the held messages. Both waits have a timeout. The provider then cuts its
+//! history and requests the state from the application.
 //!
 //! Several requesters are served concurrently, each with its own cut and at most one request.
 //! [`super::outgoing`] sends streamed states.
@@ -10,7 +11,7 @@
 use super::cut::{Cut, History, Obstacle, PartialMessages};
 use super::dialect::{Dialect, ParsedHeader};
 use super::fetch::Fetch;
-use super::outgoing::{Outgoing, PART, exempt};
+use super::outgoing::{CHUNK_TOKEN_BIT, Outgoing, exempt};
 use super::{FLUSH, StateTransfer};
 use crate::stack::app::{AnswerState, StateAnswer};
 use crate::stack::size;
@@ -93,7 +94,7 @@ impl Serving {
     }
 
     /// Returns the requesters that are not in `view`, and forgets their attempts.
-    pub(super) fn gone(&mut self, view: &View) -> Vec<Uuid> {
+    pub(super) fn take_departed(&mut self, view: &View) -> Vec<Uuid> {
         self.attempts.retain(|m, _| view.contains(*m));
         self.open.keys().copied().filter(|m| !view.contains(*m)).collect()
     }
@@ -136,7 +137,8 @@ impl StateTransfer {
         }
     }
 
-    /// Cuts the history for each waiting request that is ready. Runs at the end of a turn.
+    /// Cuts the history for each waiting request that is ready. Runs at the end of a turn (one
+    /// event-loop iteration).
     pub(super) fn cut_where_possible(&mut self, cx: &mut Cx<'_>) {
         if !self.serving.open.values().any(|s| matches!(s, Step::Waiting { .. })) {
             return;
@@ -251,7 +253,7 @@ impl StateTransfer {
                 }
             }
             (StateAnswer::Whole(state), Dialect::Whole, false) => {
-                self.send_whole(a, state.as_ref(), token, cx);
+                self.send_state_message(a, state.as_ref(), token, cx);
             }
             (StateAnswer::Whole(state), Dialect::Streamed, false) => {
                 self.begin_stream(a.to, None, true, cx);
@@ -295,7 +297,7 @@ impl StateTransfer {
         }
     }
 
-    fn send_whole(
+    fn send_state_message(
         &mut self,
         a: &AnswerState,
         state: Option<&Bytes>,
@@ -327,7 +329,7 @@ impl StateTransfer {
         how: Result<(), SendRefusal>,
         cx: &mut Cx<'_>,
     ) {
-        if request & PART != 0 {
+        if request & CHUNK_TOKEN_BIT != 0 {
             return self.on_chunk_sent(request, &how, cx);
         }
         let Some((to, token)) = self.serving.sending.remove(&request) else { return };

@@ -92,12 +92,12 @@ mod tests {
 
     #[test]
     fn truncated_or_unknown_window_update_is_rejected() {
-        let whole = WindowUpdate { attempt: 3, action: WindowAction::Upto(7) }.to_bytes();
-        for n in 0..whole.len() {
-            assert!(WindowUpdate::from_bytes(whole.slice(..n)).is_err(), "{n} bytes");
+        let encoded = WindowUpdate { attempt: 3, action: WindowAction::Upto(7) }.to_bytes();
+        for n in 0..encoded.len() {
+            assert!(WindowUpdate::from_bytes(encoded.slice(..n)).is_err(), "{n} bytes");
         }
         for (at, value) in [(0, 2), (1, 0), (1, 3)] {
-            let mut bytes = whole.to_vec();
+            let mut bytes = encoded.to_vec();
             bytes[at] = value;
             assert!(WindowUpdate::from_bytes(bytes.into()).is_err());
         }

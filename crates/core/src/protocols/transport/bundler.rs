@@ -1,8 +1,8 @@
 //! Bundles messages into frames.
 //!
 //! Each destination has one open frame, which is closed when the next message would make it exceed
-//! `max_size`, or at the end of the turn. There is no timer: an idle member sends each message
-//! immediately, and under load, longer turns produce larger frames.
+//! `max_size`, or at the end of the turn (one event-loop iteration). There is no timer: an idle
+//! member sends each message immediately, and under load, longer turns produce larger frames.
 
 use crate::types::message_run::Order;
 use crate::wire::header::{Rtt, TpHeader};
@@ -29,7 +29,7 @@ pub(super) enum Target {
 
 /// A frame that is ready to be sent.
 #[derive(Debug)]
-pub(super) struct Closed {
+pub(super) struct ClosedFrame {
     pub(super) target: Target,
     pub(super) dest: Option<Address>,
     pub(super) content: Content,
@@ -37,7 +37,8 @@ pub(super) struct Closed {
     pub(super) size: usize,
 }
 
-/// The messages of a frame. In a closed frame, a run has at least two messages.
+/// The messages of a frame. In a closed frame, a run (consecutive multicasts processed as a unit)
+/// has at least two messages.
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),
@@ -97,7 +98,7 @@ impl Bundler {
         message: Message,
         src: &Address,
         cluster: &[u8],
-    ) -> Option<Closed> {
+    ) -> Option<ClosedFrame> {
         let writer = FrameWriter::new(message.dest.as_ref(), src, cluster);
         let len = writer.listed_len(&message);
         let bulk = !message.has(Flags::OOB) && message.length() > 0;
@@ -122,7 +123,7 @@ impl Bundler {
 
     /// Adds a message run that has seqnos to the group's frames, with the same frame boundaries as
     /// [`Bundler::add`]. Returns the frames that had to be closed.
-    pub(super) fn add_run(&mut self, run: MessageRun, cluster: &Bytes) -> Vec<Closed> {
+    pub(super) fn add_run(&mut self, run: MessageRun, cluster: &Bytes) -> Vec<ClosedFrame> {
         let (Some((prot, first)), src) = (run.numbers, run.src) else { return Vec::new() };
         let wrapped = run.order == Order::Wrapped;
         let at = |number| RunStart { src, cluster: cluster.clone(), prot, first: number, wrapped };
@@ -150,13 +151,13 @@ impl Bundler {
     }
 
     /// Closes the frame of `target`, if one is open.
-    pub(super) fn close(&mut self, target: Target) -> Option<Closed> {
+    pub(super) fn close(&mut self, target: Target) -> Option<ClosedFrame> {
         self.open.remove(&target).map(|o| o.close(target))
     }
 
     /// Closes all frames. Frames with only control traffic come first, so that heartbeats and
     /// acknowledgements do not wait behind bulk data.
-    pub(super) fn close_all(&mut self) -> Vec<Closed> {
+    pub(super) fn close_all(&mut self) -> Vec<ClosedFrame> {
         let mut all: Vec<(Target, Open)> = core::mem::take(&mut self.open).into_iter().collect();
         all.sort_by_key(|(_, open)| open.bulk);
         all.into_iter().map(|(target, open)| open.close(target)).collect()
@@ -197,19 +198,19 @@ impl Open {
         }
     }
 
-    fn close(self, target: Target) -> Closed {
+    fn close(self, target: Target) -> ClosedFrame {
         let content = match self.content {
             one @ Content::Run(..) if one.len() < 2 => Content::Messages(one.messages()),
             content => content,
         };
-        Closed { target, dest: self.dest, content, size: self.size }
+        ClosedFrame { target, dest: self.dest, content, size: self.size }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
     use crate::wire::{
         Body, Encode, Frame, FrameBody, Version, {self},
     };
@@ -219,7 +220,7 @@ mod tests {
         wire::Message::multicast(Body::bytes(vec![7u8; n])).into()
     }
 
-    fn encoded(closed: &Closed) -> usize {
+    fn encoded(closed: &ClosedFrame) -> usize {
         let Content::Messages(messages) = &closed.content else { panic!("no run was added") };
         let messages = messages.iter().map(|m| m.wire.clone()).collect();
         let body = FrameBody::List {

@@ -28,7 +28,7 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bundler::{Bundler, Closed, Target};
+use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
 use unresolved::Unresolved;
 
@@ -65,7 +65,7 @@ struct Counters {
 }
 
 impl Counters {
-    fn count(&mut self, frame: &Closed) {
+    fn count(&mut self, frame: &ClosedFrame) {
         let messages = frame.content.len() as u64;
         self.sent += messages;
         self.bytes += frame.size as u64;

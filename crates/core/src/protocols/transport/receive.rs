@@ -16,27 +16,27 @@ use core::net::SocketAddr;
 
 /// The batches of one frame, in delivery order.
 #[derive(Debug, Default)]
-struct Sorted {
+struct FrameBatches {
     oob: Vec<Batch>,
     regular: Vec<Batch>,
     /// The number of the frame's messages that have not been added yet.
     remaining: usize,
 }
 
-impl Sorted {
+impl FrameBatches {
     /// Appends a message to the last batch of its class if the sender is the same, or else starts a
     /// new batch. This preserves order and takes linear time for any frame.
     fn add(&mut self, src: Uuid, m: wire::Message) {
         let oob = m.has(Flags::OOB);
         let batches = if oob { &mut self.oob } else { &mut self.regular };
         // Most frames are one batch.
-        let capacity = if !batches.is_empty() || alone(&m) { 1 } else { self.remaining };
+        let capacity = if !batches.is_empty() || needs_own_batch(&m) { 1 } else { self.remaining };
         match batches.last_mut() {
             Some(b)
                 if b.src == src
                     && b.multicast == m.is_multicast()
-                    && !alone(&m)
-                    && !b.messages().last().is_some_and(|before| alone(before)) =>
+                    && !needs_own_batch(&m)
+                    && !b.messages().last().is_some_and(|before| needs_own_batch(before)) =>
             {
                 b.push(m.into());
             }
@@ -46,7 +46,7 @@ impl Sorted {
 }
 
 /// Returns whether a message is dispatched in its own batch.
-fn alone(m: &wire::Message) -> bool {
+fn needs_own_batch(m: &wire::Message) -> bool {
     m.flags.contains(Flags::OOB | Flags::DONT_BUNDLE)
 }
 
@@ -61,7 +61,7 @@ impl Transport {
             let now = cx.now;
             cx.foreign_traffic().version(frame.version, now, from);
         }
-        let mut sorted = Sorted::default();
+        let mut sorted = FrameBatches::default();
         match frame.body {
             FrameBody::Single(mut m) => {
                 if let Some(src) = self.admit(&mut m, None, from, cx) {
@@ -86,8 +86,9 @@ impl Transport {
         }
     }
 
-    /// Handles a packet that holds a message run. Unless it comes from another member of this
-    /// cluster, its messages are validated individually.
+    /// Handles a packet that holds a message run (consecutive multicasts processed as a unit).
+    /// Unless it comes from another member of this cluster, its messages are validated
+    /// individually.
     pub(super) fn receive_run(
         &mut self,
         start: RunStart,
@@ -123,7 +124,7 @@ impl Transport {
         let src = m.src.as_ref().and_then(Address::uuid);
         let verdict = match src {
             _ if !is_for_us(m.dest.as_ref(), cx) => Err(DropReason::NotForUs),
-            _ if foreign.is_some() && !alone(m) => Err(DropReason::WrongCluster),
+            _ if foreign.is_some() && !needs_own_batch(m) => Err(DropReason::WrongCluster),
             _ if names_other_cluster(m, cx) => Err(DropReason::WrongCluster),
             None => Err(DropReason::BadSender),
             Some(s) if s == cx.local() && m.is_multicast() => Err(DropReason::OwnMulticast),

@@ -1,7 +1,7 @@
 //! Routes outgoing messages: to loopback, to the group, to a member's physical address, or into the
 //! queue for unresolved addresses.
 
-use super::bundler::{Closed, Content, Target};
+use super::bundler::{ClosedFrame, Content, Target};
 use super::unresolved::Unresolved;
 use super::{TICK, Transport};
 use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
@@ -92,7 +92,8 @@ impl Transport {
         }
     }
 
-    /// Adds a message run that has seqnos to the group's frames.
+    /// Adds a message run (consecutive multicasts processed as a unit) that has seqnos to the
+    /// group's frames.
     pub(super) fn route_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
         for full in self.bundler.add_run(run, &cx.group().cluster) {
             self.transmit(full, cx);
@@ -149,7 +150,7 @@ impl Transport {
     }
 
     /// Hands a complete frame to the network.
-    pub(super) fn transmit(&mut self, frame: Closed, cx: &mut Cx<'_>) {
+    pub(super) fn transmit(&mut self, frame: ClosedFrame, cx: &mut Cx<'_>) {
         let route = match frame.target {
             Target::Member(_, at) | Target::Physical(at) => Route::Peer(at),
             Target::Group if self.config.multicasts() => Route::Multicast,
@@ -160,7 +161,7 @@ impl Transport {
         }
         self.counters.count(&frame);
         let (src, cluster) = (cx.local(), cx.group().cluster.clone());
-        let Closed { dest, content, .. } = frame;
+        let ClosedFrame { dest, content, .. } = frame;
         cx.net(match content {
             Content::Messages(messages) => {
                 NetOp::Frame(OutFrame { route, dest, src, cluster, messages })

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::stack::net::{OutFrame, Route};
-use crate::testing::solo::{Probe, id, view};
+use crate::testing::test_stack::{Probe, id, view};
 use crate::types::send;
 use crate::wire::{Address, Body, Flags, Frame, FrameBody, Version};
 use crate::{
@@ -17,7 +17,7 @@ use std::sync::Mutex;
 
 const CLUSTER: &[u8] = b"test";
 
-struct Bottom {
+struct TestTransport {
     stack: Stack,
     now: Time,
     events: Arc<Mutex<Vec<(Dir, Event)>>>,
@@ -27,7 +27,7 @@ fn at(member: u64) -> SocketAddr {
     ([127, 0, 0, 1], 7000 + member as u16).into()
 }
 
-impl Bottom {
+impl TestTransport {
     /// Creates member 1, connected over the given transport.
     fn on(config: impl Into<TransportConfig>) -> Self {
         let events = Arc::default();
@@ -48,7 +48,7 @@ impl Bottom {
         Self::on(TcpConfig::default())
     }
 
-    fn knows(&mut self, members: &[u64]) {
+    fn add_addresses(&mut self, members: &[u64]) {
         for m in members {
             let physical = Some(at(*m));
             let change = GroupChange::Learn { member: id(*m), name: None, physical };
@@ -56,8 +56,8 @@ impl Bottom {
         }
     }
 
-    fn learns(&mut self, member: u64) {
-        self.knows(&[member]);
+    fn learn_address(&mut self, member: u64) {
+        self.add_addresses(&[member]);
         self.stack.inject_event(
             self.now,
             1,
@@ -175,7 +175,7 @@ fn tp(cluster: &'static [u8], rtt: Rtt) -> Header {
 
 #[test]
 fn send_sets_source_and_cluster_and_resolves_token() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.send_as(to_all(10), Some(7));
     let frames = t.frames();
     let m = &frames[0].messages[0];
@@ -190,8 +190,8 @@ fn send_sets_source_and_cluster_and_resolves_token() {
 
 #[test]
 fn turn_is_bundled_per_destination_in_order() {
-    let mut t = Bottom::udp();
-    t.knows(&[2]);
+    let mut t = TestTransport::udp();
+    t.add_addresses(&[2]);
     for n in 1..=3 {
         t.send(to_all(n));
         t.send(to(2, 10 + n));
@@ -206,7 +206,7 @@ fn turn_is_bundled_per_destination_in_order() {
 
 #[test]
 fn full_frame_is_sent_before_end_of_turn() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.send(to_all(40_000));
     assert!(t.stack.poll_net().is_none());
     t.send(to_all(40_000));
@@ -215,7 +215,7 @@ fn full_frame_is_sent_before_end_of_turn() {
 
 #[test]
 fn multicasts_loop_back_with_headers_unless_disabled() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.send(to_all(5).with_header(ProtId::MERGE3, Header::Heartbeat));
     let mut quiet = to_all(6);
     quiet.hints = wire::Hints::DONT_LOOPBACK;
@@ -230,7 +230,7 @@ fn multicasts_loop_back_with_headers_unless_disabled() {
 
 #[test]
 fn unicasts_to_self_bypass_the_network() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.send(to(1, 5));
     t.send(wire::Message::unicast(Address::from(at(1)), Body::bytes(alloc::vec![1; 6])));
     assert_eq!(t.delivered().len(), 2);
@@ -239,14 +239,14 @@ fn unicasts_to_self_bypass_the_network() {
 
 #[test]
 fn a_physical_destination_needs_no_address_book() {
-    let mut t = Bottom::tcp();
+    let mut t = TestTransport::tcp();
     t.send(wire::Message::unicast(Address::from(at(9)), Body::Empty));
     assert_eq!(t.frames()[0].route, Route::Peer(at(9)));
 }
 
 #[test]
 fn message_larger_than_a_datagram_is_refused() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.send_as(to_all(UdpConfig::MAX_DATAGRAM), Some(1));
     let refused = |e: &AppEvent| {
         matches!(
@@ -262,12 +262,12 @@ fn message_larger_than_a_datagram_is_refused() {
 
 #[test]
 fn unicast_is_queued_until_address_is_learned() {
-    let mut t = Bottom::tcp();
+    let mut t = TestTransport::tcp();
     t.send(to(2, 1));
     t.send(to(2, 2));
     assert!(t.frames().is_empty());
     assert_eq!(t.lookups(2), 1);
-    t.learns(2);
+    t.learn_address(2);
     let frames = t.frames();
     assert_eq!(frames[0].route, Route::Peer(at(2)));
     let lengths: Vec<usize> = frames[0].messages.iter().map(|m| m.length()).collect();
@@ -276,9 +276,9 @@ fn unicast_is_queued_until_address_is_learned() {
 
 #[test]
 fn queued_unicasts_are_sent_before_newer_ones() {
-    let mut t = Bottom::tcp();
+    let mut t = TestTransport::tcp();
     t.send(to(2, 1));
-    t.knows(&[2]);
+    t.add_addresses(&[2]);
     t.send(to(2, 2));
     let lengths: Vec<usize> = t.frames()[0].messages.iter().map(|m| m.length()).collect();
     assert_eq!(lengths, [1, 2]);
@@ -286,7 +286,7 @@ fn queued_unicasts_are_sent_before_newer_ones() {
 
 #[test]
 fn address_lookup_repeats_until_queue_expires() {
-    let mut t = Bottom::tcp();
+    let mut t = TestTransport::tcp();
     t.send(to(2, 1));
     for _ in 0..100 {
         t.advance(Duration::from_secs(1));
@@ -297,7 +297,7 @@ fn address_lookup_repeats_until_queue_expires() {
 
 #[test]
 fn sender_address_is_learned_from_packet() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.send(to(2, 1));
     t.arrive(2, to_all(3));
     assert_eq!(t.frames()[0].route, Route::Peer(at(2)));
@@ -306,7 +306,7 @@ fn sender_address_is_learned_from_packet() {
 
 #[test]
 fn address_is_not_learned_from_reliable_multicast() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     let header = wire::header::NakAckHeader::Msg(1);
     let m = to_all(3).with_header(ProtId::NAKACK2, Header::NakAck(header));
     t.receive(Some(at(3)), FrameBody::Single(with_sender(2, m)));
@@ -315,8 +315,8 @@ fn address_is_not_learned_from_reliable_multicast() {
 
 #[test]
 fn packet_does_not_overwrite_known_address() {
-    let mut t = Bottom::udp();
-    t.knows(&[2]);
+    let mut t = TestTransport::udp();
+    t.add_addresses(&[2]);
     t.receive(Some(at(9)), FrameBody::Single(with_sender(2, to_all(3))));
     assert_eq!(t.stack.group().addresses.physical(id(2)), Some(at(2)));
 }
@@ -325,16 +325,16 @@ fn packet_does_not_overwrite_known_address() {
 
 #[test]
 fn multicast_without_view_goes_to_all_known_addresses() {
-    let mut t = Bottom::tcp();
-    t.knows(&[2, 3]);
+    let mut t = TestTransport::tcp();
+    t.add_addresses(&[2, 3]);
     t.send(to_all(1));
     assert_eq!(t.frames()[0].route, Route::Peers([at(2), at(3)].into()));
 }
 
 #[test]
 fn multicast_goes_to_view_and_looks_up_unknown_members() {
-    let mut t = Bottom::tcp();
-    t.knows(&[2, 4]);
+    let mut t = TestTransport::tcp();
+    t.add_addresses(&[2, 4]);
     t.install(1, &[1, 2, 3]);
     t.send(to_all(1));
     assert_eq!(t.frames()[0].route, Route::Peers([at(2)].into()));
@@ -345,8 +345,8 @@ fn multicast_goes_to_view_and_looks_up_unknown_members() {
 
 #[test]
 fn excluded_member_multicasts_to_all_known_addresses() {
-    let mut t = Bottom::tcp();
-    t.knows(&[2, 3]);
+    let mut t = TestTransport::tcp();
+    t.add_addresses(&[2, 3]);
     t.install(1, &[1, 2]);
     t.stack.inject_change(GroupChange::View(None));
     t.send(to_all(1));
@@ -355,8 +355,8 @@ fn excluded_member_multicasts_to_all_known_addresses() {
 
 #[test]
 fn a_multicast_goes_to_the_view_that_it_was_sent_in() {
-    let mut t = Bottom::tcp();
-    t.knows(&[2, 3]);
+    let mut t = TestTransport::tcp();
+    t.add_addresses(&[2, 3]);
     t.install(1, &[1, 2]);
     t.send(to_all(1));
     t.install(2, &[1, 3]);
@@ -367,12 +367,12 @@ fn a_multicast_goes_to_the_view_that_it_was_sent_in() {
 
 #[test]
 fn departed_member_stays_connected_for_five_seconds() {
-    let mut t = Bottom::tcp();
-    t.knows(&[2, 3]);
+    let mut t = TestTransport::tcp();
+    t.add_addresses(&[2, 3]);
     t.install(1, &[1, 2, 3]);
     t.advance(Duration::from_secs(3));
     t.install(2, &[1, 2]);
-    let retained = |t: &mut Bottom| -> Vec<Vec<SocketAddr>> {
+    let retained = |t: &mut TestTransport| -> Vec<Vec<SocketAddr>> {
         let peers = |op| if let NetOp::RetainPeers(p) = op { Some(p) } else { None };
         t.ops().into_iter().filter_map(peers).collect()
     };
@@ -388,7 +388,7 @@ fn departed_member_stays_connected_for_five_seconds() {
 
 #[test]
 fn message_for_another_destination_is_dropped() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.arrive(2, to(3, 1));
     t.arrive(2, wire::Message::unicast(Address::from(at(3)), Body::Empty));
     assert_eq!(t.dropped(DropReason::NotForUs), 2);
@@ -399,7 +399,7 @@ fn message_for_another_destination_is_dropped() {
 
 #[test]
 fn a_single_message_is_dropped_only_if_it_names_another_cluster() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.arrive(2, to_all(1).with_header(ProtId::TP, tp(b"other", Rtt::None)));
     assert_eq!(t.dropped(DropReason::WrongCluster), 1);
     let null = Header::Tp(TpHeader { cluster: None, rtt: Rtt::None });
@@ -411,7 +411,7 @@ fn a_single_message_is_dropped_only_if_it_names_another_cluster() {
 #[test]
 fn foreign_list_is_dropped_except_unbundled_messages() {
     for cluster in [None, Some(&b"other"[..])] {
-        let mut t = Bottom::udp();
+        let mut t = TestTransport::udp();
         let alone = to_all(2).with_flags(Flags::OOB | Flags::DONT_BUNDLE);
         t.arrive_list(2, cluster, [to_all(1), alone, to_all(3)].into());
         assert_eq!(t.delivered(), [(id(2), [2].into())]);
@@ -421,14 +421,14 @@ fn foreign_list_is_dropped_except_unbundled_messages() {
 
 #[test]
 fn address_is_not_learned_from_another_cluster() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.arrive(2, to_all(1).with_header(ProtId::TP, tp(b"other", Rtt::None)));
     assert_eq!(t.stack.group().addresses.physical(id(2)), None);
 }
 
 #[test]
 fn own_multicasts_from_the_network_are_dropped() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.arrive(1, to_all(1));
     t.receive(Some(at(5)), FrameBody::Single(with_sender(1, to_all(1))));
     assert_eq!(t.dropped(DropReason::OwnMulticast), 2);
@@ -437,7 +437,7 @@ fn own_multicasts_from_the_network_are_dropped() {
 
 #[test]
 fn a_sender_without_identity_is_dropped() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.receive(Some(at(2)), FrameBody::Single(to_all(1)));
     let mut m = to_all(1);
     m.src = Some(at(2).into());
@@ -447,7 +447,7 @@ fn a_sender_without_identity_is_dropped() {
 
 #[test]
 fn oob_is_delivered_first_and_unbundled_individually() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     let oob = |n| to_all(n).with_flags(Flags::OOB);
     let alone = |n| to_all(n).with_flags(Flags::OOB | Flags::DONT_BUNDLE);
     let list = [to_all(1), oob(2), alone(3), oob(4), oob(5), alone(6), to_all(7)];
@@ -458,7 +458,7 @@ fn oob_is_delivered_first_and_unbundled_individually() {
 
 #[test]
 fn messages_of_several_senders_in_a_list_are_batched_by_sender() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     let list = [to_all(1), with_sender(3, to_all(2)), to_all(3)];
     t.arrive_list(2, Some(CLUSTER), list.into());
     let senders: Vec<Uuid> = t.delivered().into_iter().map(|(from, _)| from).collect();
@@ -467,8 +467,8 @@ fn messages_of_several_senders_in_a_list_are_batched_by_sender() {
 
 #[test]
 fn round_trip_probe_is_handled_by_the_transport() {
-    let mut t = Bottom::udp();
-    t.knows(&[2]);
+    let mut t = TestTransport::udp();
+    t.add_addresses(&[2]);
     let probe = to(1, 0).with_flags(Flags::OOB);
     t.arrive(2, probe.with_header(ProtId::TP, tp(CLUSTER, Rtt::Request(7))));
     let frames = t.frames();
@@ -481,7 +481,7 @@ fn round_trip_probe_is_handled_by_the_transport() {
 
 #[test]
 fn unreadable_packets_are_counted_by_reason() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     let mut packet = Vec::new();
     wire::Encode::encode(&Version::new(5, 4, 0), &mut packet);
     for bytes in [packet, alloc::vec![1, 2]] {
@@ -499,7 +499,7 @@ fn unreadable_packets_are_counted_by_reason() {
 
 #[test]
 fn the_names_of_other_clusters_are_remembered() {
-    let mut t = Bottom::udp();
+    let mut t = TestTransport::udp();
     t.arrive_list(2, Some(b"staging"), [to_all(1), to_all(2)].into());
     t.arrive(3, to_all(1).with_header(ProtId::TP, tp(b"a\x1b[2J", Rtt::None)));
     let seen: Vec<(&[u8], u64)> =
@@ -510,8 +510,8 @@ fn the_names_of_other_clusters_are_remembered() {
 
 #[test]
 fn stop_flushes_open_frames_before_shutdown() {
-    let mut t = Bottom::tcp();
-    t.knows(&[2]);
+    let mut t = TestTransport::tcp();
+    t.add_addresses(&[2]);
     t.send(to(2, 1));
     t.stack.stop(t.now);
     let ops = t.ops();

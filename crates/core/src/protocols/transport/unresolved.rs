@@ -134,7 +134,7 @@ impl Unresolved {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
     use crate::wire::{
         Body, {self},
     };

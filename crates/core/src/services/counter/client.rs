@@ -45,7 +45,7 @@ struct Pending {
     name: String,
     initial: i64,
     action: CounterAction,
-    step: Step,
+    step: RequestPhase,
     until: Time,
     /// The coordinator to which the request was last sent, and when.
     asked: Option<(Uuid, Time)>,
@@ -55,7 +55,7 @@ struct Pending {
 
 /// The phase of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum RequestPhase {
     /// Performing the action.
     Act,
     /// Creating the missing counter first, with this request id. The action keeps its own id,
@@ -66,14 +66,14 @@ enum Step {
 impl Pending {
     fn ask(&self) -> CounterOperation {
         match (self.step, self.action) {
-            (Step::Create(_), _) => CounterOperation::GetOrCreate(self.initial),
-            (Step::Act, CounterAction::Get) => CounterOperation::AddAndGet(0),
-            (Step::Act, CounterAction::Set(v)) => CounterOperation::Set(v),
-            (Step::Act, CounterAction::AddAndGet(d)) => CounterOperation::AddAndGet(d),
-            (Step::Act, CounterAction::CompareAndSwap { expected, update }) => {
+            (RequestPhase::Create(_), _) => CounterOperation::GetOrCreate(self.initial),
+            (RequestPhase::Act, CounterAction::Get) => CounterOperation::AddAndGet(0),
+            (RequestPhase::Act, CounterAction::Set(v)) => CounterOperation::Set(v),
+            (RequestPhase::Act, CounterAction::AddAndGet(d)) => CounterOperation::AddAndGet(d),
+            (RequestPhase::Act, CounterAction::CompareAndSwap { expected, update }) => {
                 CounterOperation::CompareAndSet { expected, update }
             }
-            (Step::Act, CounterAction::Delete) => CounterOperation::Delete,
+            (RequestPhase::Act, CounterAction::Delete) => CounterOperation::Delete,
         }
     }
 
@@ -81,9 +81,9 @@ impl Pending {
     fn is_idempotent(&self) -> bool {
         match (self.step, self.action) {
             (_, CounterAction::Get | CounterAction::AddAndGet(0)) => true,
-            (Step::Create(_), _) => !self.in_flight,
+            (RequestPhase::Create(_), _) => !self.in_flight,
             (
-                Step::Act,
+                RequestPhase::Act,
                 CounterAction::Set(_)
                 | CounterAction::AddAndGet(_)
                 | CounterAction::CompareAndSwap { .. }
@@ -95,7 +95,7 @@ impl Pending {
     /// Returns whether the request can be sent to `coordinator` without the risk of a double
     /// execution.
     fn may_send(&self, coordinator: Uuid) -> bool {
-        let deduplicates = |m| capabilities::counts(m);
+        let deduplicates = |m| capabilities::replicates_counters(m);
         match self.asked {
             None => true,
             Some((before, _)) => {
@@ -162,7 +162,7 @@ impl Client {
             name: call.name.clone(),
             initial: call.initial,
             action: call.action,
-            step: Step::Act,
+            step: RequestPhase::Act,
             until: cx.now + timeout.unwrap_or(self.timeout),
             asked: None,
             in_flight: false,
@@ -187,11 +187,11 @@ impl Client {
             self.counters.resent += 1;
         }
         p.asked = Some((coordinator, cx.now));
-        p.in_flight |= p.step == Step::Act;
+        p.in_flight |= p.step == RequestPhase::Act;
         let (name, ask) = (p.name.clone(), p.ask());
         let request = match p.step {
-            Step::Act => id,
-            Step::Create(number) => number,
+            RequestPhase::Act => id,
+            RequestPhase::Create(number) => number,
         };
         let owner = CounterOwner { member: Some(local.into()), request };
         if coordinator == local {
@@ -200,7 +200,7 @@ impl Client {
         }
         let payload = CounterPayload::Ask { owner: owner.clone(), name: name.clone(), ask };
         cx.send_down(message(coordinator, payload.to_bytes()));
-        if ask == CounterOperation::Delete && !capabilities::counts(coordinator) {
+        if ask == CounterOperation::Delete && !capabilities::replicates_counters(coordinator) {
             // JGroups does not respond to a delete. The response to a subsequent read confirms it.
             let ask = CounterOperation::AddAndGet(0);
             let payload = CounterPayload::Ask { owner, name, ask };
@@ -227,7 +227,7 @@ impl Client {
             Some(_) | None => None,
         };
         self.end_where(lost, cx);
-        if capabilities::counts(coordinator) {
+        if capabilities::replicates_counters(coordinator) {
             // A successor announces when it is ready. The first coordinator makes no such
             // announcement.
             if before.is_none() {
@@ -259,7 +259,7 @@ impl Client {
             return self.send_all(cx);
         }
         let Some(coordinator) = self.view.as_ref().map(|v| v.coordinator()) else { return };
-        if !capabilities::counts(coordinator) {
+        if !capabilities::replicates_counters(coordinator) {
             return;
         }
         let due = |p: &Pending| p.asked.is_none_or(|(_, at)| at + RESEND_AFTER <= cx.now);
@@ -289,18 +289,18 @@ impl Client {
             self.counters.late += 1;
             return;
         };
-        let is_creation = p.step == Step::Create(owner.request);
+        let is_creation = p.step == RequestPhase::Create(owner.request);
         let missing = matches!(&result, Err(why) if *why == not_found(&p.name));
         match (result, p.action) {
-            (Ok(_), _) if is_creation => self.enter_step(id, Step::Act, cx),
+            (Ok(_), _) if is_creation => self.enter_phase(id, RequestPhase::Act, cx),
             (Err(_), CounterAction::Delete) if missing => self.end_with(id, Ok(0), cx),
             (Err(_), _) if missing => match p.step {
-                Step::Act => {
+                RequestPhase::Act => {
                     self.last += 1;
-                    self.enter_step(id, Step::Create(self.last), cx);
+                    self.enter_phase(id, RequestPhase::Create(self.last), cx);
                 }
                 // A duplicate of the action or of the creation also found no counter.
-                Step::Create(_) => {}
+                RequestPhase::Create(_) => {}
             },
             (result, _) => {
                 let result = result.map_err(|why| CounterFailure::Refused { why });
@@ -314,15 +314,15 @@ impl Client {
         if self.pending.contains_key(&request) {
             return Some(request);
         }
-        let is_creation_of = |(_, p): &(&i64, &Pending)| p.step == Step::Create(request);
+        let is_creation_of = |(_, p): &(&i64, &Pending)| p.step == RequestPhase::Create(request);
         self.pending.iter().find(is_creation_of).map(|(id, _)| *id)
     }
 
-    fn enter_step(&mut self, id: i64, step: Step, cx: &mut Cx<'_>) {
+    fn enter_phase(&mut self, id: i64, step: RequestPhase, cx: &mut Cx<'_>) {
         if let Some(p) = self.pending.get_mut(&id) {
             p.step = step;
             // A deduplicating coordinator may have been sent duplicates that are still in flight.
-            if p.asked.is_some_and(|(m, _)| !capabilities::counts(m)) {
+            if p.asked.is_some_and(|(m, _)| !capabilities::replicates_counters(m)) {
                 p.asked = None;
                 p.in_flight = false;
             }

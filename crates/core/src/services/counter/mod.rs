@@ -23,7 +23,7 @@ mod table;
 mod tests;
 
 use self::client::Client;
-use self::payload::{ExtensionPayload, Step};
+use self::payload::{ExtensionMessage, ExtensionPayload};
 use self::server::Server;
 use crate::services::lock::LockPayload;
 use crate::wire::{CounterPayload, Decode, ProtId};
@@ -48,7 +48,8 @@ crate::attributes! {
         reconciliation_timeout: Duration = Duration::from_secs(10),
         /// The timeout of an operation that does not specify one. Default 60 s.
         timeout: Duration = Duration::from_secs(60),
-        /// Accepted but has no effect, because requests are always sent at the end of a turn.
+        /// Accepted but has no effect, because requests are always sent at the end of a turn (one
+        /// event-loop iteration).
         bypass_bundling: bool = false,
     }
 }
@@ -256,7 +257,7 @@ impl Protocol for Counter {
         let from = batch.src;
         let mut taken = alloc::vec::Vec::new();
         batch.retain(|m| {
-            let is_lock = || m.body.as_bytes().is_some_and(LockPayload::is_ours);
+            let is_lock = || m.body.as_bytes().is_some_and(LockPayload::is_lock_payload);
             if m.headers.get(ProtId::COUNTER).is_none() || is_lock() {
                 return true;
             }
@@ -325,12 +326,14 @@ impl Protocol for Counter {
     }
 }
 
-impl Step {
+impl ExtensionMessage {
     /// Returns whether the message is addressed to a coordinator.
     fn is_for_coordinator(&self) -> bool {
         match self {
-            Step::Have(_) | Step::Acked(_) => true,
-            Step::Ask | Step::All { .. } | Step::Next { .. } => false,
+            ExtensionMessage::Have(_) | ExtensionMessage::Acked(_) => true,
+            ExtensionMessage::Ask
+            | ExtensionMessage::All { .. }
+            | ExtensionMessage::Next { .. } => false,
         }
     }
 }

@@ -13,7 +13,7 @@ const TAG: u8 = 3;
 
 /// A protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ExtensionMessage {
     /// From a new coordinator: requests the member's snapshot.
     Ask,
     /// To a new coordinator: the member's snapshot.
@@ -40,7 +40,7 @@ pub(super) struct Snapshot {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ExtensionPayload {
     pub(super) view: ViewId,
-    pub(super) step: Step,
+    pub(super) step: ExtensionMessage,
 }
 
 impl ExtensionPayload {
@@ -74,26 +74,26 @@ impl Encode for ExtensionPayload {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(TAG);
         w.u8(match &self.step {
-            Step::Ask => 1,
-            Step::Have(_) => 2,
-            Step::All { .. } => 3,
-            Step::Next { .. } => 4,
-            Step::Acked(_) => 5,
+            ExtensionMessage::Ask => 1,
+            ExtensionMessage::Have(_) => 2,
+            ExtensionMessage::All { .. } => 3,
+            ExtensionMessage::Next { .. } => 4,
+            ExtensionMessage::Acked(_) => 5,
         });
         self.view.creator.encode(w);
         w.u64(self.view.id);
         match &self.step {
-            Step::Ask => {}
-            Step::Have(snapshot) => snapshot.encode(w),
-            Step::All { seq, snapshot } => {
+            ExtensionMessage::Ask => {}
+            ExtensionMessage::Have(snapshot) => snapshot.encode(w),
+            ExtensionMessage::All { seq, snapshot } => {
                 w.u64(*seq);
                 snapshot.encode(w);
             }
-            Step::Next { seq, change } => {
+            ExtensionMessage::Next { seq, change } => {
                 w.u64(*seq);
                 change.encode(w);
             }
-            Step::Acked(seq) => w.u64(*seq),
+            ExtensionMessage::Acked(seq) => w.u64(*seq),
         }
     }
 }
@@ -108,11 +108,11 @@ impl Decode for ExtensionPayload {
         let creator = Uuid::decode(r)?;
         let view = ViewId { creator, id: r.u64("view")? };
         let step = match step {
-            1 => Step::Ask,
-            2 => Step::Have(Snapshot::decode(r)?),
-            3 => Step::All { seq: r.u64("change")?, snapshot: Snapshot::decode(r)? },
-            4 => Step::Next { seq: r.u64("change")?, change: Change::decode(r)? },
-            5 => Step::Acked(r.u64("change")?),
+            1 => ExtensionMessage::Ask,
+            2 => ExtensionMessage::Have(Snapshot::decode(r)?),
+            3 => ExtensionMessage::All { seq: r.u64("change")?, snapshot: Snapshot::decode(r)? },
+            4 => ExtensionMessage::Next { seq: r.u64("change")?, change: Change::decode(r)? },
+            5 => ExtensionMessage::Acked(r.u64("change")?),
             n => return Err(r.error("step", DecodeErrorKind::BadTag(u32::from(n)))),
         };
         Ok(ExtensionPayload { view, step })

@@ -2,7 +2,7 @@
 
 use super::CounterConfig;
 use super::client::not_found;
-use super::payload::{ExtensionPayload, Snapshot, Step, message};
+use super::payload::{ExtensionMessage, ExtensionPayload, Snapshot, message};
 use super::table::{Change, Outcome, State};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
@@ -69,11 +69,11 @@ struct Coordinator {
 #[derive(Debug)]
 struct Backup {
     acked: u64,
-    kind: Kind,
+    kind: BackupKind,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum BackupKind {
     /// An rgroups backup, which acknowledges changes.
     Rgroups,
     /// A JGroups backup. `asked` is the seqno and time of its pending reconciliation request.
@@ -83,8 +83,8 @@ enum Kind {
 impl Coordinator {
     /// Returns the highest seqno that all backups have acknowledged, ignoring silent JGroups
     /// backups.
-    fn safe(&self) -> u64 {
-        let silent = |b: &&Backup| matches!(b.kind, Kind::Java { silent: true, .. });
+    fn replicated_seqno(&self) -> u64 {
+        let silent = |b: &&Backup| matches!(b.kind, BackupKind::Java { silent: true, .. });
         let acked = self.backups.values().filter(|b| !silent(b)).map(|b| b.acked);
         acked.min().unwrap_or(self.seq)
     }
@@ -119,7 +119,7 @@ impl Server {
         match &self.role {
             Role::Backup { .. } => false,
             Role::Gathering { rgroups, java, .. } => !rgroups.is_empty() || !java.is_empty(),
-            Role::Serving(c) => c.safe() < c.seq || !c.responses.is_empty(),
+            Role::Serving(c) => c.replicated_seqno() < c.seq || !c.responses.is_empty(),
         }
     }
 
@@ -127,7 +127,7 @@ impl Server {
         self.view.as_ref().map(|v| v.id)
     }
 
-    fn send(&self, to: Uuid, step: Step, cx: &mut Cx<'_>) {
+    fn send(&self, to: Uuid, step: ExtensionMessage, cx: &mut Cx<'_>) {
         if let Some(view) = self.id() {
             cx.send_down(ExtensionPayload { view, step }.message(to));
         }
@@ -166,7 +166,8 @@ impl Server {
         let Some(view) = self.view.clone() else { return };
         let local = cx.local();
         let others = || view.members.iter().copied().filter(|m| *m != local);
-        let rgroups: Vec<Uuid> = others().filter(|m| capabilities::counts(*m)).collect();
+        let rgroups: Vec<Uuid> =
+            others().filter(|m| capabilities::replicates_counters(*m)).collect();
         let java: Vec<Uuid> = others().filter(|m| !capabilities::is_rgroups(*m)).collect();
         let java_until = cx.now + self.config.reconciliation_timeout;
         self.counters.gathered += 1;
@@ -182,7 +183,7 @@ impl Server {
             cx.send_down(message(*m, reconcile_request.clone()));
         }
         for m in rgroups {
-            self.send(*m, Step::Ask, cx);
+            self.send(*m, ExtensionMessage::Ask, cx);
         }
     }
 
@@ -221,8 +222,9 @@ impl Server {
         let local = cx.local();
         let others: Vec<Uuid> =
             cx.group().members().iter().copied().filter(|m| *m != local).collect();
-        for m in
-            others.into_iter().filter(|m| capabilities::counts(*m) || !capabilities::is_rgroups(*m))
+        for m in others
+            .into_iter()
+            .filter(|m| capabilities::replicates_counters(*m) || !capabilities::is_rgroups(*m))
         {
             cx.send_down(message(m, CounterPayload::ResendPending.to_bytes()));
         }
@@ -237,7 +239,7 @@ impl Server {
         let mut remaining = self.config.num_backups as usize;
         let mut chosen = Vec::new();
         for m in view.members.iter().copied().filter(|m| *m != local) {
-            let acknowledges = capabilities::counts(m);
+            let acknowledges = capabilities::replicates_counters(m);
             if !acknowledges && capabilities::is_rgroups(m) {
                 continue;
             }
@@ -252,8 +254,9 @@ impl Server {
         // resynchronized.
         c.seq += 1;
         for m in chosen {
-            let java = Kind::Java { asked: None, silent: false };
-            let kind = if capabilities::counts(m) { Kind::Rgroups } else { java };
+            let java = BackupKind::Java { asked: None, silent: false };
+            let kind =
+                if capabilities::replicates_counters(m) { BackupKind::Rgroups } else { java };
             c.backups.entry(m).or_insert(Backup { acked: 0, kind }).acked = 0;
         }
         let to: Vec<Uuid> = c.backups.keys().copied().collect();
@@ -267,8 +270,8 @@ impl Server {
     fn send_table(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &self.role else { return };
         let seq = c.seq;
-        if capabilities::counts(to) {
-            self.send(to, Step::All { seq, snapshot: self.snapshot.clone() }, cx);
+        if capabilities::replicates_counters(to) {
+            self.send(to, ExtensionMessage::All { seq, snapshot: self.snapshot.clone() }, cx);
             return;
         }
         for c in self.snapshot.table.named() {
@@ -282,7 +285,8 @@ impl Server {
     fn request_java_ack(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &mut self.role else { return };
         let seq = c.seq;
-        let Some(Backup { kind: Kind::Java { asked, .. }, acked }) = c.backups.get_mut(&to) else {
+        let Some(Backup { kind: BackupKind::Java { asked, .. }, acked }) = c.backups.get_mut(&to)
+        else {
             return;
         };
         if asked.is_none() && *acked < seq {
@@ -372,8 +376,8 @@ impl Server {
         let seq = c.seq;
         let to: Vec<Uuid> = c.backups.keys().copied().collect();
         for m in to {
-            if capabilities::counts(m) {
-                self.send(m, Step::Next { seq, change: change.clone() }, cx);
+            if capabilities::replicates_counters(m) {
+                self.send(m, ExtensionMessage::Next { seq, change: change.clone() }, cx);
                 continue;
             }
             if let Some(value) = change.state.value {
@@ -392,9 +396,9 @@ impl Server {
         }
         let local = cx.local();
         let Role::Serving(c) = &mut self.role else { return };
-        let safe = c.safe();
+        let replicated_seqno = c.replicated_seqno();
         while let Some((seq, to, answer)) = c.responses.pop_front() {
-            if seq > safe {
+            if seq > replicated_seqno {
                 c.responses.push_front((seq, to, answer));
                 return;
             }
@@ -442,11 +446,11 @@ impl Server {
             return;
         }
         match payload.step {
-            Step::Ask => {
+            ExtensionMessage::Ask => {
                 let snapshot = self.snapshot.clone();
-                self.send(from, Step::Have(snapshot), cx);
+                self.send(from, ExtensionMessage::Have(snapshot), cx);
             }
-            Step::Have(snapshot) => {
+            ExtensionMessage::Have(snapshot) => {
                 if let Role::Gathering { rgroups, snapshots, .. } = &mut self.role
                     && let Some(at) = rgroups.iter().position(|m| *m == from)
                 {
@@ -455,11 +459,11 @@ impl Server {
                     self.end_gathering(cx);
                 }
             }
-            Step::All { seq, snapshot } => {
+            ExtensionMessage::All { seq, snapshot } => {
                 self.snapshot = snapshot;
                 self.role = Role::Backup { applied: Some(seq), owes_ack: true };
             }
-            Step::Next { seq, change } => {
+            ExtensionMessage::Next { seq, change } => {
                 if let Role::Backup { applied: Some(applied), owes_ack } = &mut self.role {
                     *owes_ack = true;
                     if seq == *applied + 1 {
@@ -469,7 +473,7 @@ impl Server {
                     }
                 }
             }
-            Step::Acked(seq) => {
+            ExtensionMessage::Acked(seq) => {
                 if let Role::Serving(c) = &mut self.role
                     && let Some(backup) = c.backups.get_mut(&from)
                 {
@@ -488,7 +492,7 @@ impl Server {
         }
         let seq = *seq;
         if let Some(coordinator) = self.view.as_ref().map(|v| v.coordinator()) {
-            self.send(coordinator, Step::Acked(seq), cx);
+            self.send(coordinator, ExtensionMessage::Acked(seq), cx);
         }
     }
 
@@ -521,7 +525,7 @@ impl Server {
             }
             Role::Serving(c) => {
                 let Some(backup) = c.backups.get_mut(&from) else { return };
-                if let Kind::Java { asked, silent } = &mut backup.kind {
+                if let BackupKind::Java { asked, silent } = &mut backup.kind {
                     *silent = false;
                     if let Some((seq, _)) = asked.take() {
                         backup.acked = backup.acked.max(seq);
@@ -539,7 +543,7 @@ impl Server {
     pub(super) fn retry(&mut self, cx: &mut Cx<'_>) {
         if let Role::Gathering { rgroups, .. } = &self.role {
             for m in rgroups.clone() {
-                self.send(m, Step::Ask, cx);
+                self.send(m, ExtensionMessage::Ask, cx);
             }
             return self.end_gathering(cx);
         }
@@ -548,13 +552,13 @@ impl Server {
         let mut behind = Vec::new();
         for (m, backup) in &mut c.backups {
             match &mut backup.kind {
-                Kind::Rgroups if backup.acked < c.seq => behind.push(*m),
-                Kind::Rgroups => {}
-                Kind::Java { asked: Some((_, at)), silent } if *at + timeout <= cx.now => {
+                BackupKind::Rgroups if backup.acked < c.seq => behind.push(*m),
+                BackupKind::Rgroups => {}
+                BackupKind::Java { asked: Some((_, at)), silent } if *at + timeout <= cx.now => {
                     self.counters.backups_silent += u64::from(!*silent);
                     *silent = true;
                 }
-                Kind::Java { .. } => {}
+                BackupKind::Java { .. } => {}
             }
         }
         for m in behind {

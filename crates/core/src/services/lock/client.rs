@@ -1,11 +1,11 @@
 //! The lock client, which tracks the locks that this member holds and waits for, and reports
 //! losses.
 
-use super::payload::{Claim, ClaimState, LockPayload, Step};
+use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::status::Queries;
 use super::{
-    Acquire, DEADLINE, GetStatus, LockFailure, LockLoss, LockLost, LockName, MAX_NAME, Release,
-    RequestId, SERVICE, TRUST,
+    Acquire, DEADLINE, GetStatus, LEASE_EXPIRY, LockFailure, LockLoss, LockLost, LockName,
+    MAX_NAME, Release, RequestId, SERVICE,
 };
 use crate::{
     AppEvent, Cx, Duration, Notice, OpId, Operation, PrimaryStatus, SendToken, Time, Uuid, View,
@@ -95,9 +95,9 @@ impl Client {
         self.view.as_ref().map(|v| v.id)
     }
 
-    fn send(&mut self, step: Step, cx: &mut Cx<'_>) {
+    fn send(&mut self, content: LockMessage, cx: &mut Cx<'_>) {
         let (Some(view), Some(server)) = (self.id(), self.server) else { return };
-        let payload = LockPayload { view, step };
+        let payload = LockPayload { view, content };
         if server == cx.local() {
             self.to_self.push(payload);
         } else {
@@ -159,42 +159,43 @@ impl Client {
             let token = cx.app_token(op);
             return cx.complete::<GetStatus>(token, Err(why));
         }
-        let step = self.queries.ask(op, name, cx.now + timeout, cx);
+        let content = self.queries.ask(op, name, cx.now + timeout, cx);
         if self.is_ready() {
-            self.send(step, cx);
+            self.send(content, cx);
         }
     }
 
     /// Sends all pending queries again, because a server that was not ready has ignored them.
     fn resend_queries(&mut self, cx: &mut Cx<'_>) {
         if self.is_ready() {
-            self.queries.retry().into_iter().for_each(|step| self.send(step, cx));
+            self.queries.retry().into_iter().for_each(|content| self.send(content, cx));
         }
     }
 
     /// Sends a request or its release to the server, if the server is ready.
-    fn send_request(&mut self, number: RequestId, cx: &mut Cx<'_>) {
+    fn send_request(&mut self, request_id: RequestId, cx: &mut Cx<'_>) {
         if !self.is_ready() {
             return;
         }
-        let Some(entry) = self.requests.get_mut(&number) else { return };
-        let step = match (&entry.state, entry.sent) {
-            (State::Releasing { .. }, true) => Step::Release(number),
-            (State::Releasing { .. }, false) => return self.released(number, cx),
+        let Some(entry) = self.requests.get_mut(&request_id) else { return };
+        let content = match (&entry.state, entry.sent) {
+            (State::Releasing { .. }, true) => LockMessage::Release(request_id),
+            (State::Releasing { .. }, false) => return self.released(request_id, cx),
             (_, true) => return,
-            (_, false) => match entry.claim(number) {
-                Some(claim) => Step::Acquire(claim),
+            (_, false) => match entry.claim(request_id) {
+                Some(claim) => LockMessage::Acquire(claim),
                 None => return,
             },
         };
         entry.sent = true;
-        self.send(step, cx);
+        self.send(content, cx);
     }
 
     fn release(&mut self, op: Option<OpId>, hold: OpId, cx: &mut Cx<'_>) {
         let token = op.map(|op| cx.app_token(op));
         let found = self.requests.iter_mut().find(|(_, w)| w.op == hold);
-        let Some((number, entry)) = found.filter(|(_, w)| matches!(w.state, State::Held { .. }))
+        let Some((request_id, entry)) =
+            found.filter(|(_, w)| matches!(w.state, State::Held { .. }))
         else {
             if let Some(token) = token {
                 let why =
@@ -203,9 +204,9 @@ impl Client {
             }
             return;
         };
-        let number = *number;
+        let request_id = *request_id;
         entry.state = State::Releasing { token };
-        self.send_request(number, cx);
+        self.send_request(request_id, cx);
     }
 
     /// Installs a view and reports all claims to its server.
@@ -219,20 +220,20 @@ impl Client {
         // A process that was paused may receive the view before its lease timer fires.
         self.check_trust(cx);
         let mut claims = Vec::new();
-        for (number, entry) in &mut self.requests {
+        for (request_id, entry) in &mut self.requests {
             entry.revert_grant();
-            let claim = entry.claim(*number);
+            let claim = entry.claim(*request_id);
             entry.sent = claim.is_some();
             claims.extend(claim);
         }
         self.claims = Some(claims.clone());
-        self.send(Step::Claims(claims), cx);
+        self.send(LockMessage::Claims(claims), cx);
     }
 
     /// Retransmits the claims and queries that have no response yet, and rechecks pending grants.
     pub(super) fn retry(&mut self, cx: &mut Cx<'_>) {
         if let Some(claims) = self.claims.clone() {
-            self.send(Step::Claims(claims), cx);
+            self.send(LockMessage::Claims(claims), cx);
         }
         self.resend_queries(cx);
         self.take_granted(cx);
@@ -252,40 +253,45 @@ impl Client {
         if !current {
             return;
         }
-        match payload.step {
-            Step::Ready => {
+        match payload.content {
+            LockMessage::Ready => {
                 if self.claims.take().is_some() {
                     let all: Vec<RequestId> = self.requests.keys().copied().collect();
                     all.into_iter().for_each(|n| self.send_request(n, cx));
                     self.resend_queries(cx);
                 }
             }
-            Step::Queued { number, ticket } => {
+            LockMessage::Queued { request_id, ticket } => {
                 if let Some(Request { state: State::Waiting { ticket: position, .. }, .. }) =
-                    self.requests.get_mut(&number)
+                    self.requests.get_mut(&request_id)
                 {
                     *position = Some(ticket);
                 }
             }
-            Step::Granted { number, token } => self.granted(number, token, cx),
-            Step::Busy(number) => self.refused(number, LockFailure::Taken, cx),
-            Step::OtherPermits { number, permits } => {
-                self.refused(number, LockFailure::OtherPermits { permits }, cx);
+            LockMessage::Granted { request_id, token } => self.granted(request_id, token, cx),
+            LockMessage::Busy(request_id) => self.refused(request_id, LockFailure::Taken, cx),
+            LockMessage::PermitMismatch { request_id, permits } => {
+                self.refused(request_id, LockFailure::PermitMismatch { permits }, cx);
             }
-            Step::Released(number) => {
+            LockMessage::Released(request_id) => {
                 let releasing = |w: &Request| matches!(w.state, State::Releasing { .. });
-                if self.requests.get(&number).is_some_and(releasing) {
-                    self.released(number, cx);
+                if self.requests.get(&request_id).is_some_and(releasing) {
+                    self.released(request_id, cx);
                 }
             }
-            Step::Lost(number) => self.lose(number, LockLoss::Taken, false, cx),
-            Step::Status { number, status } => self.queries.answered(number, status, cx),
-            Step::Claims(_) | Step::Acquire(_) | Step::Release(_) | Step::Query { .. } => {}
+            LockMessage::Lost(request_id) => self.lose(request_id, LockLoss::Taken, false, cx),
+            LockMessage::Status { request_id, status } => {
+                self.queries.answered(request_id, status, cx)
+            }
+            LockMessage::Claims(_)
+            | LockMessage::Acquire(_)
+            | LockMessage::Release(_)
+            | LockMessage::Query { .. } => {}
         }
     }
 
-    fn granted(&mut self, number: RequestId, fence: u64, cx: &mut Cx<'_>) {
-        let Some(entry) = self.requests.remove(&number) else { return };
+    fn granted(&mut self, request_id: RequestId, fence: u64, cx: &mut Cx<'_>) {
+        let Some(entry) = self.requests.remove(&request_id) else { return };
         let Request { op, name, sent, state } = entry;
         let state = match state {
             State::Waiting { token, ticket, until, .. } => {
@@ -293,7 +299,7 @@ impl Client {
             }
             other @ (State::Granted { .. } | State::Held { .. } | State::Releasing { .. }) => other,
         };
-        self.requests.insert(number, Request { op, name, sent, state });
+        self.requests.insert(request_id, Request { op, name, sent, state });
         self.take_granted(cx);
     }
 
@@ -312,21 +318,21 @@ impl Client {
         }
     }
 
-    fn refused(&mut self, number: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
-        match self.requests.remove(&number) {
+    fn refused(&mut self, request_id: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
+        match self.requests.remove(&request_id) {
             Some(Request { state: State::Waiting { token, .. }, .. }) => {
                 cx.complete::<Acquire>(token, Err(why));
             }
             Some(entry) => {
-                self.requests.insert(number, entry);
+                self.requests.insert(request_id, entry);
             }
             None => {}
         }
     }
 
-    fn released(&mut self, number: RequestId, cx: &mut Cx<'_>) {
+    fn released(&mut self, request_id: RequestId, cx: &mut Cx<'_>) {
         if let Some(Request { state: State::Releasing { token: Some(token) }, .. }) =
-            self.requests.remove(&number)
+            self.requests.remove(&request_id)
         {
             cx.complete::<Release>(token, Ok(()));
         }
@@ -334,8 +340,8 @@ impl Client {
 
     /// Reports the loss of a held lock. `notify_server` is set if the server is unaware of the
     /// loss.
-    fn lose(&mut self, number: RequestId, why: LockLoss, notify_server: bool, cx: &mut Cx<'_>) {
-        let Some(entry) = self.requests.get_mut(&number) else { return };
+    fn lose(&mut self, request_id: RequestId, why: LockLoss, notify_server: bool, cx: &mut Cx<'_>) {
+        let Some(entry) = self.requests.get_mut(&request_id) else { return };
         let hold = entry.op;
         match entry.state {
             State::Held { .. } => {
@@ -347,9 +353,9 @@ impl Client {
             State::Waiting { .. } | State::Granted { .. } => return,
         }
         if notify_server {
-            self.send_request(number, cx);
+            self.send_request(request_id, cx);
         } else {
-            self.released(number, cx);
+            self.released(request_id, cx);
         }
     }
 
@@ -387,8 +393,8 @@ impl Client {
         let is_waiting =
             |w: &Request| matches!(w.state, State::Waiting { .. } | State::Granted { .. });
         let found = self.requests.iter().find(|(_, w)| w.op == op && is_waiting(w));
-        if let Some(number) = found.map(|(n, _)| *n) {
-            self.give_up(number, LockFailure::Withdrawn, cx);
+        if let Some(request_id) = found.map(|(n, _)| *n) {
+            self.give_up(request_id, LockFailure::Withdrawn, cx);
             return true;
         }
         if self.queries.withdraw(op, cx) {
@@ -407,13 +413,13 @@ impl Client {
         true
     }
 
-    fn give_up(&mut self, number: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
-        let Some(entry) = self.requests.get_mut(&number) else { return };
+    fn give_up(&mut self, request_id: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
+        let Some(entry) = self.requests.get_mut(&request_id) else { return };
         let was = core::mem::replace(&mut entry.state, State::Releasing { token: None });
         match was {
             State::Waiting { token, .. } | State::Granted { token, .. } => {
                 cx.complete::<Acquire>(token, Err(why));
-                self.send_request(number, cx);
+                self.send_request(request_id, cx);
             }
             other @ (State::Held { .. } | State::Releasing { .. }) => entry.state = other,
         }
@@ -430,9 +436,9 @@ impl Client {
         let is_expired = |w: &Request| w.until().is_some_and(|at| at <= now);
         let expired: Vec<RequestId> =
             self.requests.iter().filter(|(_, w)| is_expired(w)).map(|(n, _)| *n).collect();
-        for number in expired {
+        for request_id in expired {
             self.counters.timed_out += 1;
-            self.give_up(number, LockFailure::TimedOut, cx);
+            self.give_up(request_id, LockFailure::TimedOut, cx);
         }
         self.queries.expire(cx);
     }
@@ -444,9 +450,9 @@ impl Client {
         }
         let holds = self.requests.values().any(|w| matches!(w.state, State::Held { .. }));
         if is_lease(cx) && holds {
-            cx.arm(TRUST, cx.group().trusted_until);
+            cx.arm(LEASE_EXPIRY, cx.group().trusted_until);
         } else {
-            cx.disarm(TRUST);
+            cx.disarm(LEASE_EXPIRY);
         }
     }
 
@@ -491,7 +497,7 @@ const ROUND_TRIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Request {
     /// Returns the claim that describes this request, or `None` if it is being released.
-    fn claim(&self, number: RequestId) -> Option<Claim> {
+    fn claim(&self, request_id: RequestId) -> Option<Claim> {
         let state = match self.state {
             State::Waiting { no_wait: true, .. } => ClaimState::NoWait,
             State::Waiting { ticket, .. } => ClaimState::Waiting { ticket },
@@ -499,7 +505,7 @@ impl Request {
             State::Held { fence } => ClaimState::Held { token: fence },
             State::Releasing { .. } => return None,
         };
-        Some(Claim { number, name: self.name.clone(), state })
+        Some(Claim { request_id, name: self.name.clone(), state })
     }
 
     /// Reverts a grant that the application has not seen, because it is not valid in the next view.

@@ -161,7 +161,7 @@ pub enum LockFailure {
     /// The lock was not granted before the timeout.
     TimedOut,
     /// The semaphore exists with a different number of permits.
-    OtherPermits {
+    PermitMismatch {
         /// The semaphore's actual number of permits.
         permits: u32,
     },
@@ -201,7 +201,7 @@ pub enum LockLoss {
 pub const MAX_NAME: usize = 32_768;
 
 const DEADLINE: TimerKey = TimerKey(0);
-const TRUST: TimerKey = TimerKey(1);
+const LEASE_EXPIRY: TimerKey = TimerKey(1);
 const RETRY: TimerKey = TimerKey(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -284,7 +284,7 @@ impl Protocol for Lock {
         let mut taken = Vec::new();
         batch.retain(|m| {
             let bytes = match m.headers.get(ProtId::COUNTER) {
-                Some(_) => m.body.as_bytes().filter(|b| LockPayload::is_ours(b)).cloned(),
+                Some(_) => m.body.as_bytes().filter(|b| LockPayload::is_lock_payload(b)).cloned(),
                 None => None,
             };
             let Some(bytes) = bytes else { return true };
@@ -297,7 +297,7 @@ impl Protocol for Lock {
         }
         for bytes in taken {
             match LockPayload::from_bytes(bytes) {
-                Ok(p) if p.step.is_for_server() => self.server.receive(from, p, cx),
+                Ok(p) if p.content.is_for_server() => self.server.receive(from, p, cx),
                 Ok(p) => self.client.receive(from, p, cx),
                 Err(_) => {
                     self.unreadable += 1;
@@ -339,7 +339,7 @@ impl Protocol for Lock {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             DEADLINE => self.client.expire(cx),
-            TRUST => self.client.check_trust(cx),
+            LEASE_EXPIRY => self.client.check_trust(cx),
             _ => {
                 self.client.retry(cx);
                 self.server.pump(cx);

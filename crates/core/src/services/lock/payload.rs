@@ -18,7 +18,7 @@ const TAG: u8 = 4;
 /// A client's description of one of its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
-    pub(super) number: RequestId,
+    pub(super) request_id: RequestId,
     pub(super) name: LockName,
     pub(super) state: ClaimState,
 }
@@ -36,7 +36,7 @@ pub(super) enum ClaimState {
 
 /// A protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum LockMessage {
     /// To the server of a new view: all locks that the client holds or waits for.
     Claims(Vec<Claim>),
     /// To the server: a new request.
@@ -46,9 +46,9 @@ pub(super) enum Step {
     /// From the server: all members have reported their claims.
     Ready,
     /// From the server: the request's queue position.
-    Queued { number: RequestId, ticket: u64 },
+    Queued { request_id: RequestId, ticket: u64 },
     /// From the server: the request is granted, with this fencing token.
-    Granted { number: RequestId, token: u64 },
+    Granted { request_id: RequestId, token: u64 },
     /// From the server: the request cannot be granted immediately.
     Busy(RequestId),
     /// From the server: acknowledges a release.
@@ -56,16 +56,22 @@ pub(super) enum Step {
     /// From the server: the claimed lock has a conflicting holder.
     Lost(RequestId),
     /// From the server: the semaphore has a different number of permits.
-    OtherPermits { number: RequestId, permits: u32 },
+    PermitMismatch { request_id: RequestId, permits: u32 },
     /// To the server: queries the holders of a lock.
-    Query { number: RequestId, name: LockName },
+    Query { request_id: RequestId, name: LockName },
     /// From the server: the response to a query.
-    Status { number: RequestId, status: LockStatus },
+    Status { request_id: RequestId, status: LockStatus },
 }
 
-impl Step {
+impl LockMessage {
     pub(super) fn is_for_server(&self) -> bool {
-        matches!(self, Step::Claims(_) | Step::Acquire(_) | Step::Release(_) | Step::Query { .. })
+        matches!(
+            self,
+            LockMessage::Claims(_)
+                | LockMessage::Acquire(_)
+                | LockMessage::Release(_)
+                | LockMessage::Query { .. }
+        )
     }
 }
 
@@ -73,12 +79,12 @@ impl Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct LockPayload {
     pub(super) view: ViewId,
-    pub(super) step: Step,
+    pub(super) content: LockMessage,
 }
 
 impl LockPayload {
     /// Returns whether a payload under COUNTER's header belongs to LOCK.
-    pub(in super::super) fn is_ours(bytes: &Bytes) -> bool {
+    pub(in super::super) fn is_lock_payload(bytes: &Bytes) -> bool {
         bytes.first() == Some(&TAG)
     }
 
@@ -106,45 +112,49 @@ impl LockPayload {
 impl Encode for LockPayload {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(TAG);
-        let step: u8 = match &self.step {
-            Step::Claims(_) => 1,
-            Step::Acquire(_) => 2,
-            Step::Release(_) => 3,
-            Step::Ready => 4,
-            Step::Queued { .. } => 5,
-            Step::Granted { .. } => 6,
-            Step::Busy(_) => 7,
-            Step::Released(_) => 8,
-            Step::Lost(_) => 9,
-            Step::OtherPermits { .. } => 10,
-            Step::Query { .. } => 11,
-            Step::Status { .. } => 12,
+        let content: u8 = match &self.content {
+            LockMessage::Claims(_) => 1,
+            LockMessage::Acquire(_) => 2,
+            LockMessage::Release(_) => 3,
+            LockMessage::Ready => 4,
+            LockMessage::Queued { .. } => 5,
+            LockMessage::Granted { .. } => 6,
+            LockMessage::Busy(_) => 7,
+            LockMessage::Released(_) => 8,
+            LockMessage::Lost(_) => 9,
+            LockMessage::PermitMismatch { .. } => 10,
+            LockMessage::Query { .. } => 11,
+            LockMessage::Status { .. } => 12,
         };
-        w.u8(step);
+        w.u8(content);
         self.view.creator.encode(w);
         w.u64(self.view.id);
-        match &self.step {
-            Step::Claims(list) => {
+        match &self.content {
+            LockMessage::Claims(list) => {
                 w.u32(list.len() as u32);
                 list.iter().for_each(|c| c.encode(w));
             }
-            Step::Acquire(claim) => claim.encode(w),
-            Step::Release(n) | Step::Busy(n) | Step::Released(n) | Step::Lost(n) => w.u64(*n),
-            Step::Ready => {}
-            Step::Queued { number, ticket: value } | Step::Granted { number, token: value } => {
-                w.u64(*number);
+            LockMessage::Acquire(claim) => claim.encode(w),
+            LockMessage::Release(n)
+            | LockMessage::Busy(n)
+            | LockMessage::Released(n)
+            | LockMessage::Lost(n) => w.u64(*n),
+            LockMessage::Ready => {}
+            LockMessage::Queued { request_id, ticket: value }
+            | LockMessage::Granted { request_id, token: value } => {
+                w.u64(*request_id);
                 w.u64(*value);
             }
-            Step::OtherPermits { number, permits } => {
-                w.u64(*number);
+            LockMessage::PermitMismatch { request_id, permits } => {
+                w.u64(*request_id);
                 w.u32(*permits);
             }
-            Step::Query { number, name } => {
-                w.u64(*number);
+            LockMessage::Query { request_id, name } => {
+                w.u64(*request_id);
                 name.encode(w);
             }
-            Step::Status { number, status } => {
-                w.u64(*number);
+            LockMessage::Status { request_id, status } => {
+                w.u64(*request_id);
                 status.encode(w);
             }
         }
@@ -157,11 +167,11 @@ impl Decode for LockPayload {
         if kind != TAG {
             return Err(r.error("LOCK payload", DecodeErrorKind::BadTag(u32::from(kind))));
         }
-        let step = r.u8("step")?;
+        let content = r.u8("step")?;
         let creator = Uuid::decode(r)?;
         let view = ViewId { creator, id: r.u64("view")? };
-        let number = |r: &mut Reader| r.u64("request");
-        let step = match step {
+        let request_id = |r: &mut Reader| r.u64("request");
+        let content = match content {
             1 => {
                 let n = i64::from(r.u32("claims")?);
                 let n = r.count(n, 23, "claims")?;
@@ -169,28 +179,33 @@ impl Decode for LockPayload {
                 for _ in 0..n {
                     list.push(Claim::decode(r)?);
                 }
-                Step::Claims(list)
+                LockMessage::Claims(list)
             }
-            2 => Step::Acquire(Claim::decode(r)?),
-            3 => Step::Release(number(r)?),
-            4 => Step::Ready,
-            5 => Step::Queued { number: number(r)?, ticket: r.u64("ticket")? },
-            6 => Step::Granted { number: number(r)?, token: r.u64("token")? },
-            7 => Step::Busy(number(r)?),
-            8 => Step::Released(number(r)?),
-            9 => Step::Lost(number(r)?),
-            10 => Step::OtherPermits { number: number(r)?, permits: r.u32("permits")? },
-            11 => Step::Query { number: number(r)?, name: LockName::decode(r)? },
-            12 => Step::Status { number: number(r)?, status: LockStatus::decode(r)? },
+            2 => LockMessage::Acquire(Claim::decode(r)?),
+            3 => LockMessage::Release(request_id(r)?),
+            4 => LockMessage::Ready,
+            5 => LockMessage::Queued { request_id: request_id(r)?, ticket: r.u64("ticket")? },
+            6 => LockMessage::Granted { request_id: request_id(r)?, token: r.u64("token")? },
+            7 => LockMessage::Busy(request_id(r)?),
+            8 => LockMessage::Released(request_id(r)?),
+            9 => LockMessage::Lost(request_id(r)?),
+            10 => LockMessage::PermitMismatch {
+                request_id: request_id(r)?,
+                permits: r.u32("permits")?,
+            },
+            11 => LockMessage::Query { request_id: request_id(r)?, name: LockName::decode(r)? },
+            12 => {
+                LockMessage::Status { request_id: request_id(r)?, status: LockStatus::decode(r)? }
+            }
             n => return Err(r.error("step", DecodeErrorKind::BadTag(u32::from(n)))),
         };
-        Ok(LockPayload { view, step })
+        Ok(LockPayload { view, content })
     }
 }
 
 impl Encode for Claim {
     fn encode(&self, w: &mut impl Writer) {
-        w.u64(self.number);
+        w.u64(self.request_id);
         self.name.encode(w);
         let (state, value) = match self.state {
             ClaimState::Waiting { ticket } => (0, ticket.unwrap_or(0)),
@@ -204,7 +219,7 @@ impl Encode for Claim {
 
 impl Decode for Claim {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let number = r.u64("request")?;
+        let request_id = r.u64("request")?;
         let name = LockName::decode(r)?;
         let state = r.u8("state")?;
         let value = r.u64("ticket or token")?;
@@ -214,7 +229,7 @@ impl Decode for Claim {
             2 => ClaimState::Held { token: value },
             n => return Err(r.error("state", DecodeErrorKind::BadTag(u32::from(n)))),
         };
-        Ok(Claim { number, name, state })
+        Ok(Claim { request_id, name, state })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The lock server, which tracks the holders and the queue of each lock.
 
-use super::payload::{Claim, ClaimState, LockPayload, Step};
+use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::{LockHolder, LockName, LockStatus, MAX_LISTED_HOLDERS, Requester};
 use crate::types::capabilities;
 use crate::{Cx, Time, Uuid, View, ViewId};
@@ -99,9 +99,9 @@ impl Server {
         self.view.as_ref().map(|v| v.id)
     }
 
-    fn send(&mut self, to: Uuid, step: Step, cx: &mut Cx<'_>) {
+    fn send(&mut self, to: Uuid, content: LockMessage, cx: &mut Cx<'_>) {
         let Some(view) = self.id() else { return };
-        let payload = LockPayload { view, step };
+        let payload = LockPayload { view, content };
         if to == cx.local() {
             self.to_self.push(payload);
         } else if cx.is_member(to) {
@@ -143,32 +143,32 @@ impl Server {
         if payload.view != view.id {
             return;
         }
-        match payload.step {
-            Step::Claims(list) => self.claims(from, list, cx),
-            Step::Acquire(claim) => {
+        match payload.content {
+            LockMessage::Claims(list) => self.claims(from, list, cx),
+            LockMessage::Acquire(claim) => {
                 self.acquire(from, claim, cx);
                 self.pump(cx);
             }
-            Step::Release(number) => {
+            LockMessage::Release(request_id) => {
                 if let Role::Active(table) = &mut self.role {
-                    release(table, (from, number));
-                    self.send(from, Step::Released(number), cx);
+                    release(table, (from, request_id));
+                    self.send(from, LockMessage::Released(request_id), cx);
                     self.pump(cx);
                 }
             }
-            Step::Query { number, name } => {
+            LockMessage::Query { request_id, name } => {
                 if let Some(status) = self.status(&name, cx) {
-                    self.send(from, Step::Status { number, status }, cx);
+                    self.send(from, LockMessage::Status { request_id, status }, cx);
                 }
             }
-            Step::Ready
-            | Step::Queued { .. }
-            | Step::Granted { .. }
-            | Step::Busy(_)
-            | Step::Released(_)
-            | Step::Lost(_)
-            | Step::OtherPermits { .. }
-            | Step::Status { .. } => {}
+            LockMessage::Ready
+            | LockMessage::Queued { .. }
+            | LockMessage::Granted { .. }
+            | LockMessage::Busy(_)
+            | LockMessage::Released(_)
+            | LockMessage::Lost(_)
+            | LockMessage::PermitMismatch { .. }
+            | LockMessage::Status { .. } => {}
         }
     }
 
@@ -199,7 +199,7 @@ impl Server {
         match &mut self.role {
             Role::None => {}
             // The client has not received `Ready`.
-            Role::Active(_) => self.send(from, Step::Ready, cx),
+            Role::Active(_) => self.send(from, LockMessage::Ready, cx),
             Role::Collecting { missing, claims } => {
                 let Some(at) = missing.iter().position(|m| *m == from) else { return };
                 missing.swap_remove(at);
@@ -224,14 +224,14 @@ impl Server {
         // holder was gone. Waiters with a queue position follow, then all others.
         let rank = |m: Uuid| view.rank(m).unwrap_or(usize::MAX);
         claims.sort_by_key(|(from, c)| match c.state {
-            ClaimState::Held { token } => (0, u64::MAX - token, rank(*from), c.number),
-            ClaimState::Waiting { ticket: Some(ticket) } => (1, ticket, rank(*from), c.number),
+            ClaimState::Held { token } => (0, u64::MAX - token, rank(*from), c.request_id),
+            ClaimState::Waiting { ticket: Some(ticket) } => (1, ticket, rank(*from), c.request_id),
             ClaimState::Waiting { ticket: None } | ClaimState::NoWait => {
-                (2, 0, rank(*from), c.number)
+                (2, 0, rank(*from), c.request_id)
             }
         });
         for m in view.members.iter().copied().filter(|m| capabilities::locks(*m)) {
-            self.send(m, Step::Ready, cx);
+            self.send(m, LockMessage::Ready, cx);
         }
         for (from, claim) in claims {
             self.acquire(from, claim, cx);
@@ -253,7 +253,7 @@ impl Server {
 
     /// Enters a claim in the table, as a holder or a waiter.
     fn acquire(&mut self, from: Uuid, claim: Claim, cx: &mut Cx<'_>) {
-        let Claim { number, name, state } = claim;
+        let Claim { request_id, name, state } = claim;
         let permits = name.permits.unwrap_or(1);
         let position = match state {
             ClaimState::Waiting { ticket: Some(ticket) } => ticket,
@@ -272,15 +272,15 @@ impl Server {
         });
         if entry.permits != permits {
             let permits = entry.permits;
-            let step = match state {
-                ClaimState::Held { .. } => Step::Lost(number),
+            let content = match state {
+                ClaimState::Held { .. } => LockMessage::Lost(request_id),
                 ClaimState::Waiting { .. } | ClaimState::NoWait => {
-                    Step::OtherPermits { number, permits }
+                    LockMessage::PermitMismatch { request_id, permits }
                 }
             };
-            return self.send(from, step, cx);
+            return self.send(from, content, cx);
         }
-        let requester = (from, number);
+        let requester = (from, request_id);
         match state {
             ClaimState::Held { token } if entry.holders.len() < permits as usize => {
                 let own = self.granted_at.get(&token).copied();
@@ -289,14 +289,14 @@ impl Server {
             }
             ClaimState::Held { .. } => {
                 self.conflicts += 1;
-                self.send(from, Step::Lost(number), cx);
+                self.send(from, LockMessage::Lost(request_id), cx);
             }
             ClaimState::Waiting { .. } | ClaimState::NoWait => {
                 let no_wait = state == ClaimState::NoWait;
                 let free = (position..).find(|p| !entry.queue.contains_key(p)).unwrap_or(position);
                 entry.queue.insert(free, Waiter { requester, no_wait });
                 if state == (ClaimState::Waiting { ticket: None }) {
-                    self.send(from, Step::Queued { number, ticket: free }, cx);
+                    self.send(from, LockMessage::Queued { request_id, ticket: free }, cx);
                 }
             }
         }
@@ -321,19 +321,19 @@ impl Server {
                     since: cx.now,
                     inherited: false,
                 });
-                let (to, number) = waiter.requester;
-                replies.push((to, Step::Granted { number, token: self.last }));
+                let (to, request_id) = waiter.requester;
+                replies.push((to, LockMessage::Granted { request_id, token: self.last }));
             }
             entry.queue.retain(|_, w| {
                 if w.no_wait {
-                    replies.push((w.requester.0, Step::Busy(w.requester.1)));
+                    replies.push((w.requester.0, LockMessage::Busy(w.requester.1)));
                 }
                 !w.no_wait
             });
         }
         table.retain(|_, e| !e.holders.is_empty() || !e.queue.is_empty());
-        for (to, step) in replies {
-            self.send(to, step, cx);
+        for (to, content) in replies {
+            self.send(to, content, cx);
         }
     }
 }

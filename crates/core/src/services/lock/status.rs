@@ -3,7 +3,7 @@
 //! A status is accurate as of the server's response and is not cached. A query is repeated until
 //! the server responds or the query times out.
 
-use super::payload::Step;
+use super::payload::LockMessage;
 use super::{GetStatus, LockFailure, LockName, LockStatus, RequestId};
 use crate::{Cx, OpId, SendToken, Time};
 use alloc::collections::BTreeMap;
@@ -30,24 +30,30 @@ impl Queries {
     }
 
     /// Registers a query and returns the message for the server.
-    pub(super) fn ask(&mut self, op: OpId, name: &LockName, until: Time, cx: &mut Cx<'_>) -> Step {
+    pub(super) fn ask(
+        &mut self,
+        op: OpId,
+        name: &LockName,
+        until: Time,
+        cx: &mut Cx<'_>,
+    ) -> LockMessage {
         self.last += 1;
         let query = PendingQuery { op, token: cx.app_token(op), name: name.clone(), until };
         self.open.insert(self.last, query);
-        Step::Query { number: self.last, name: name.clone() }
+        LockMessage::Query { request_id: self.last, name: name.clone() }
     }
 
     /// Returns the messages of all pending queries, for retransmission.
-    pub(super) fn retry(&self) -> Vec<Step> {
-        let step = |(number, q): (&RequestId, &PendingQuery)| Step::Query {
-            number: *number,
+    pub(super) fn retry(&self) -> Vec<LockMessage> {
+        let content = |(request_id, q): (&RequestId, &PendingQuery)| LockMessage::Query {
+            request_id: *request_id,
             name: q.name.clone(),
         };
-        self.open.iter().map(step).collect()
+        self.open.iter().map(content).collect()
     }
 
-    pub(super) fn answered(&mut self, number: RequestId, status: LockStatus, cx: &mut Cx<'_>) {
-        if let Some(q) = self.open.remove(&number) {
+    pub(super) fn answered(&mut self, request_id: RequestId, status: LockStatus, cx: &mut Cx<'_>) {
+        if let Some(q) = self.open.remove(&request_id) {
             cx.complete::<GetStatus>(q.token, Ok(status));
         }
     }

@@ -1,9 +1,9 @@
 //! Tests of LOCK with several members on a zero-delay network with scripted message loss.
 
-use super::payload::{Claim, ClaimState, LockPayload, Step};
+use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::*;
 use crate::protocols::admission::{Admission, AdmissionConfig};
-use crate::testing::solo::{Solo, exchange, pass_time};
+use crate::testing::test_stack::{TestStack, exchange, pass_time};
 use crate::types::group::Minority;
 use crate::wire::{Encode, Message};
 use crate::{
@@ -26,7 +26,7 @@ enum Outcome {
 }
 
 struct Locks {
-    members: Vec<Solo>,
+    members: Vec<TestStack>,
     outcomes: Vec<Vec<(OpId, Outcome)>>,
     lose: Loss,
     last_op: u64,
@@ -47,7 +47,8 @@ impl Locks {
             .into()
         };
         let id = |n: u64| capabilities::tagged(n << 32, n, capabilities::LOCKS);
-        let members: Vec<Solo> = (1..=n).map(|i| Solo::topped(i, id(i), layers())).collect();
+        let members: Vec<TestStack> =
+            (1..=n).map(|i| TestStack::without_top_probe(i, id(i), layers())).collect();
         let outcomes = members.iter().map(|_| Vec::new()).collect();
         let mut g = Self { members, outcomes, lose: Box::new(|_, _, _| false), last_op: 0 };
         let all: Vec<usize> = (0..n as usize).collect();
@@ -59,13 +60,13 @@ impl Locks {
         self.members[i].stack.local()
     }
 
-    fn view(&self, number: u64, indices: &[usize]) -> View {
+    fn view(&self, request_id: u64, indices: &[usize]) -> View {
         let ids: Vec<Uuid> = indices.iter().map(|i| self.id(*i)).collect();
-        View::new(number, ids[0], ids)
+        View::new(request_id, ids[0], ids)
     }
 
-    fn install(&mut self, number: u64, indices: &[usize]) {
-        let view = self.view(number, indices);
+    fn install(&mut self, request_id: u64, indices: &[usize]) {
+        let view = self.view(request_id, indices);
         self.install_view(view, indices);
     }
 
@@ -77,10 +78,10 @@ impl Locks {
         self.step();
     }
 
-    fn merge(&mut self, number: u64, partitions: &[&[usize]]) {
+    fn merge(&mut self, request_id: u64, partitions: &[&[usize]]) {
         let all: Vec<usize> = partitions.concat();
-        let subgroups = partitions.iter().map(|p| self.view(number - 1, p)).collect();
-        let view = View { subgroups, ..self.view(number, &all) };
+        let subgroups = partitions.iter().map(|p| self.view(request_id - 1, p)).collect();
+        let view = View { subgroups, ..self.view(request_id, &all) };
         self.install_view(view, &all);
     }
 
@@ -290,7 +291,10 @@ fn grant_from_another_view_is_ignored() {
     let op = g.lock(2);
     assert_eq!(g.last(2, op), None, "the grant is lost");
     g.lose = Box::new(|_, _, _| false);
-    let old = LockPayload { view: g.view(1, &[0]).id, step: Step::Granted { number: 1, token: 1 } };
+    let old = LockPayload {
+        view: g.view(1, &[0]).id,
+        content: LockMessage::Granted { request_id: 1, token: 1 },
+    };
     g.install(2, &[1, 2]);
     let of_new = g.token(2, op).expect("the new server grants the lock");
     let mut m = old.message(c);
@@ -334,7 +338,7 @@ fn locks_expire_and_are_refused_outside_primary_view() {
 }
 
 #[test]
-fn paused_holder_loses_lock_before_claiming_it() {
+fn paused_holder_loses_lock_when_its_lease_expires() {
     let mut g = Locks::new(3);
     (0..3).for_each(|i| g.claim(i, PrimaryStatus::Yes, 3 * SECOND));
     let held = g.lock(2);
@@ -367,7 +371,7 @@ fn semaphore_holders_are_limited_to_its_permits() {
     assert!(held.iter().all(|(i, op)| g.token(*i, *op).is_some()));
     assert_eq!(g.last(2, waiter), None);
     let other = g.acquire(2, of(3), None);
-    let failure = LockFailure::OtherPermits { permits: 2 };
+    let failure = LockFailure::PermitMismatch { permits: 2 };
     assert_eq!(g.last(2, other), Some(Outcome::Locked(Err(failure))));
     g.unlock(held[1].0, held[1].1);
     assert!(g.token(2, waiter).is_some());
@@ -494,29 +498,32 @@ fn single_holder() -> LockStatus {
 #[test]
 fn lock_payloads_round_trip_and_reject_truncation() {
     let view = ViewId { creator: Uuid::new(1, 2), id: 9 };
-    let claim = |number, state| Claim { number, name: lock("name"), state };
+    let claim = |request_id, state| Claim { request_id, name: lock("name"), state };
     let all = [
-        Step::Claims(
+        LockMessage::Claims(
             [claim(1, ClaimState::Held { token: 7 }), claim(2, ClaimState::NoWait)].into(),
         ),
-        Step::Acquire(Claim {
+        LockMessage::Acquire(Claim {
             name: LockName { name: "s".into(), permits: Some(3) },
             ..claim(3, ClaimState::Waiting { ticket: Some(5) })
         }),
-        Step::Release(4),
-        Step::Ready,
-        Step::Queued { number: 5, ticket: 6 },
-        Step::Granted { number: 7, token: 8 },
-        Step::Busy(9),
-        Step::Released(10),
-        Step::Lost(11),
-        Step::OtherPermits { number: 12, permits: 13 },
-        Step::Query { number: 14, name: LockName { name: "s".into(), permits: Some(3) } },
-        Step::Status { number: 15, status: single_holder() },
-        Step::Status { number: 16, status: LockStatus::default() },
+        LockMessage::Release(4),
+        LockMessage::Ready,
+        LockMessage::Queued { request_id: 5, ticket: 6 },
+        LockMessage::Granted { request_id: 7, token: 8 },
+        LockMessage::Busy(9),
+        LockMessage::Released(10),
+        LockMessage::Lost(11),
+        LockMessage::PermitMismatch { request_id: 12, permits: 13 },
+        LockMessage::Query {
+            request_id: 14,
+            name: LockName { name: "s".into(), permits: Some(3) },
+        },
+        LockMessage::Status { request_id: 15, status: single_holder() },
+        LockMessage::Status { request_id: 16, status: LockStatus::default() },
     ];
-    for step in all {
-        let payload = LockPayload { view, step };
+    for content in all {
+        let payload = LockPayload { view, content };
         let bytes = payload.to_bytes();
         assert_eq!(LockPayload::from_bytes(bytes.clone()), Ok(payload));
         for cut in 0..bytes.len() {
@@ -533,21 +540,24 @@ fn lock_payloads_match_test_vectors() {
     };
     let of_view = "000000000000000200000000000000010000000000000009";
     let state = ClaimState::Held { token: 7 };
-    let claim = Claim { number: 1, name: lock("ab"), state };
+    let claim = Claim { request_id: 1, name: lock("ab"), state };
     assert_eq!(
-        hex(&LockPayload { view, step: Step::Acquire(claim) }),
+        hex(&LockPayload { view, content: LockMessage::Acquire(claim) }),
         alloc::format!("0402{of_view}0000000000000001000261620000000002{:016x}", 7)
     );
     assert_eq!(
-        hex(&LockPayload { view, step: Step::Granted { number: 1, token: 2 } }),
+        hex(&LockPayload { view, content: LockMessage::Granted { request_id: 1, token: 2 } }),
         alloc::format!("0406{of_view}{:016x}{:016x}", 1, 2)
     );
     assert_eq!(
-        hex(&LockPayload { view, step: Step::Query { number: 1, name: lock("ab") } }),
+        hex(&LockPayload { view, content: LockMessage::Query { request_id: 1, name: lock("ab") } }),
         alloc::format!("040b{of_view}{:016x}0002616200000000", 1)
     );
     assert_eq!(
-        hex(&LockPayload { view, step: Step::Status { number: 1, status: single_holder() } }),
+        hex(&LockPayload {
+            view,
+            content: LockMessage::Status { request_id: 1, status: single_holder() }
+        }),
         alloc::format!(
             "040c{of_view}{:016x}000000010000000200000001{:016x}{:016x}{:016x}{:016x}01",
             1,
@@ -562,8 +572,8 @@ fn lock_payloads_match_test_vectors() {
 #[test]
 fn malformed_lock_status_is_rejected() {
     let view = ViewId { creator: Uuid::new(1, 2), id: 9 };
-    let status = Step::Status { number: 1, status: single_holder() };
-    let good = LockPayload { view, step: status }.to_bytes();
+    let status = LockMessage::Status { request_id: 1, status: single_holder() };
+    let good = LockPayload { view, content: status }.to_bytes();
     let with = |at: usize, byte: u8| {
         let mut bytes = good.to_vec();
         bytes[at] = byte;

@@ -6,7 +6,7 @@
 //! This is needed because a member that was cut off also applies its own change, and sees all other
 //! members as having left.
 
-use super::{Change, Standing, Unusable};
+use super::{Change, SyncStatus, Unusable};
 use crate::Uuid;
 use crate::services::rpc::{Failure, MemberResponse, Reply, Status};
 use crate::wire::{MethodCall, Value};
@@ -17,13 +17,13 @@ use alloc::vec::Vec;
 pub struct Commit {
     local: Uuid,
     change: MethodCall,
-    stage: Stage,
+    stage: CommitPhase,
     /// The status of the replica when the current RPC was started.
-    before: Standing,
+    before: SyncStatus,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum CommitPhase {
     Waiting,
     Changing,
     /// The change was applied with this result, which a probe must confirm.
@@ -36,12 +36,12 @@ pub enum Next {
     /// Make the RPC that [`Commit::call`] returns, within the same deadline.
     Call,
     /// The commit has ended with the change's result or a failure.
-    End(Result<Value, Undone>),
+    End(Result<Value, CommitFailure>),
 }
 
 /// The reason why a change has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Undone {
+pub enum CommitFailure {
     /// The replicas did not get in sync in time. The change was never sent.
     NotInStep,
     /// The local member's response has no value.
@@ -58,8 +58,9 @@ impl Commit {
     /// # Errors
     ///
     /// Fails if a key or value cannot be in a map.
-    pub fn new(local: Uuid, change: &Change, now: Standing) -> Result<Self, Unusable> {
-        let stage = if now.in_step.is_some() { Stage::Changing } else { Stage::Waiting };
+    pub fn new(local: Uuid, change: &Change, now: SyncStatus) -> Result<Self, Unusable> {
+        let stage =
+            if now.in_step.is_some() { CommitPhase::Changing } else { CommitPhase::Waiting };
         Ok(Self { local, change: change.to_call()?, stage, before: now })
     }
 
@@ -67,42 +68,42 @@ impl Commit {
     #[must_use]
     pub fn call(&self) -> MethodCall {
         match self.stage {
-            Stage::Changing => self.change.clone(),
-            Stage::Waiting | Stage::Confirming(_) => Change::probe(),
+            CommitPhase::Changing => self.change.clone(),
+            CommitPhase::Waiting | CommitPhase::Confirming(_) => Change::probe(),
         }
     }
 
     /// Returns whether the change was applied before the current RPC. If that RPC is refused, the
-    /// change is [`Undone::Uncertain`] in this case, and was never made otherwise.
+    /// change is [`CommitFailure::Uncertain`] in this case, and was never made otherwise.
     #[must_use]
     pub fn was_applied(&self) -> bool {
-        matches!(self.stage, Stage::Confirming(_))
+        matches!(self.stage, CommitPhase::Confirming(_))
     }
 
     /// Handles the end of the current RPC, given its responses and the replica's current status.
-    pub fn ended(&mut self, responses: &[MemberResponse], now: Standing) -> Next {
+    pub fn ended(&mut self, responses: &[MemberResponse], now: SyncStatus) -> Next {
         let before = core::mem::replace(&mut self.before, now);
         let missing: Vec<MemberResponse> =
             responses.iter().filter(|r| !is_settled(r)).cloned().collect();
         let answer = match &self.stage {
-            Stage::Waiting if !missing.is_empty() => Err(Undone::NotInStep),
-            Stage::Waiting => {
+            CommitPhase::Waiting if !missing.is_empty() => Err(CommitFailure::NotInStep),
+            CommitPhase::Waiting => {
                 if now.in_step.is_some() {
-                    self.stage = Stage::Changing;
+                    self.stage = CommitPhase::Changing;
                 }
                 return Next::Call;
             }
-            _ if before.generation != now.generation => Err(Undone::Uncertain),
-            Stage::Changing => self.answer(responses, missing, before != now),
-            Stage::Confirming(_) if !missing.is_empty() => Err(Undone::Uncertain),
-            Stage::Confirming(answer) => Ok(answer.clone()),
+            _ if before.generation != now.generation => Err(CommitFailure::Uncertain),
+            CommitPhase::Changing => self.answer(responses, missing, before != now),
+            CommitPhase::Confirming(_) if !missing.is_empty() => Err(CommitFailure::Uncertain),
+            CommitPhase::Confirming(answer) => Ok(answer.clone()),
         };
         let steady = before == now
             && now.in_step.is_some()
             && responses.iter().all(|r| r.status != Status::Left);
         match answer {
             Ok(answer) if !steady => {
-                self.stage = Stage::Confirming(answer);
+                self.stage = CommitPhase::Confirming(answer);
                 Next::Call
             }
             end => Next::End(end),
@@ -114,19 +115,22 @@ impl Commit {
         responses: &[MemberResponse],
         missing: Vec<MemberResponse>,
         view_changed: bool,
-    ) -> Result<Value, Undone> {
-        let own = responses.iter().find(|r| r.member == self.local).ok_or(Undone::Uncertain)?;
+    ) -> Result<Value, CommitFailure> {
+        let own =
+            responses.iter().find(|r| r.member == self.local).ok_or(CommitFailure::Uncertain)?;
         let differs =
             |r: &MemberResponse| matches!(r.status, Status::Answered(_)) && r.status != own.status;
         match &own.status {
-            Status::Answered(_) if !missing.is_empty() => Err(Undone::NotEverywhere(missing)),
+            Status::Answered(_) if !missing.is_empty() => {
+                Err(CommitFailure::NotEverywhere(missing))
+            }
             // This change itself may have made differing replicas equal.
             Status::Answered(_) if view_changed && responses.iter().any(differs) => {
-                Err(Undone::Uncertain)
+                Err(CommitFailure::Uncertain)
             }
             Status::Answered(Reply::Value(answer)) => Ok(answer.clone()),
-            _ if is_settled(own) => Err(Undone::Uncertain),
-            _ => Err(Undone::NotHere(own.clone())),
+            _ if is_settled(own) => Err(CommitFailure::Uncertain),
+            _ => Err(CommitFailure::NotHere(own.clone())),
         }
     }
 }

@@ -94,8 +94,8 @@ impl Announcements {
 
     /// Selects the surviving replica, once all summaries have arrived.
     ///
-    /// The criteria are, in order: the latest primary view, not yielding, the most holders, and the
-    /// rank of the member.
+    /// The criteria are, in order: the latest primary view, not yielding, the most members with
+    /// that replica, and the rank of the member.
     pub(super) fn choice(&self, view: &View) -> Option<Choice> {
         let summary = |m: &Uuid| match self.of(*m, view)? {
             Announcement::Summary(summary) => Some((*m, summary)),
@@ -114,7 +114,7 @@ impl Announcements {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     fn chosen(summaries: [(u64, bool, u64); 3]) -> Vec<Uuid> {
         let view = View::new(9, id(1), [id(1), id(2), id(3)]);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn choice_ranks_lineage_partition_holders_then_rank() {
+    fn surviving_replica_criteria_apply_in_order() {
         assert_eq!(chosen([(3, false, 1), (3, false, 1), (4, true, 2)]), [id(3)]);
         assert_eq!(chosen([(3, true, 1), (3, true, 1), (3, false, 2)]), [id(3)]);
         assert_eq!(chosen([(3, false, 1), (3, false, 2), (3, false, 2)]), [id(2), id(3)]);

@@ -24,8 +24,8 @@ mod replicator;
 mod tests;
 
 pub use change::{Change, Unusable};
-pub use commit::{Commit, Next, Undone};
+pub use commit::{Commit, CommitFailure, Next};
 pub use merging::{Partition, surviving_partition};
 pub use namespace::Namespace;
 pub use replica::{Applied, Difference, Lost, Replica, Unsuitable};
-pub use replicator::{Duty, Replicator, Standing};
+pub use replicator::{Replicator, ReplicatorAction, SyncStatus};

@@ -25,7 +25,7 @@ const MAX_HELD_RESPONSES: usize = MAX_RUNNING / 2;
 
 /// An action that the driver of a [`Replicator`] must perform, in the order returned.
 #[derive(Debug)]
-pub enum Duty {
+pub enum ReplicatorAction {
     /// Respond to this request.
     Answer(u64, CallAnswer),
     /// Make this RPC without a timeout: it is not repeated. Its outcome is ignored.
@@ -43,7 +43,7 @@ pub enum Duty {
 
 /// The synchronization status of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct SyncStatus {
     /// The current view, if the replica is known to be the surviving one in that view.
     pub in_step: Option<ViewId>,
     /// The number of times that the replica has yielded to another.
@@ -51,7 +51,7 @@ pub struct Standing {
 }
 
 #[derive(Debug)]
-enum Stage {
+enum SyncPhase {
     /// A view was installed. Announcements wait until any running fetch has ended and it is known
     /// whether the view is primary.
     Entered,
@@ -59,7 +59,8 @@ enum Stage {
     Ready,
     /// Waiting for the summaries of all members.
     Summarized,
-    /// Fetching the state from one holder after another, with the reasons for the failures so far.
+    /// Fetching the state from each member that has the surviving replica in succession, with the
+    /// reasons for the failures so far.
     Fetching(Choice, Vec<String>),
     /// No holder provided the state. The fetch is retried on the next change.
     FetchFailed(Choice),
@@ -78,7 +79,7 @@ pub struct Replicator {
     view: Option<View>,
     /// The last view whose primary status is known, and that status.
     primary_status: Option<(ViewId, PrimaryStatus)>,
-    stage: Stage,
+    stage: SyncPhase,
     announcements: Announcements,
     /// Whether a fetch is in progress, possibly from an earlier view.
     fetch_running: bool,
@@ -91,7 +92,7 @@ pub struct Replicator {
     /// The holders from which the running fetch gets its state. Empty for the initial fetch.
     sources: Vec<Uuid>,
     held_responses: VecDeque<(u64, CallAnswer)>,
-    duties: VecDeque<Duty>,
+    duties: VecDeque<ReplicatorAction>,
 }
 
 impl Replicator {
@@ -106,7 +107,7 @@ impl Replicator {
             replica: Replica::default(),
             view: None,
             primary_status: None,
-            stage: Stage::Entered,
+            stage: SyncPhase::Entered,
             announcements: Announcements::default(),
             fetch_running: true,
             lineage: 0,
@@ -127,23 +128,25 @@ impl Replicator {
 
     /// Returns the replica's synchronization status.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        let view = self.view.as_ref().filter(|_| matches!(self.stage, Stage::InSync));
-        Standing { in_step: view.map(|v| v.id), generation: self.generation }
+    pub fn standing(&self) -> SyncStatus {
+        let view = self.view.as_ref().filter(|_| matches!(self.stage, SyncPhase::InSync));
+        SyncStatus { in_step: view.map(|v| v.id), generation: self.generation }
     }
 
     /// Returns the members that the replica is known to be waiting for before it is in sync.
     #[must_use]
     pub fn waits_for(&self) -> Vec<Uuid> {
         match (&self.stage, &self.view) {
-            (Stage::Ready, Some(view)) => self.announcements.silent(view),
-            (Stage::Fetching(choice, _) | Stage::FetchFailed(choice), _) => choice.holders.clone(),
+            (SyncPhase::Ready, Some(view)) => self.announcements.silent(view),
+            (SyncPhase::Fetching(choice, _) | SyncPhase::FetchFailed(choice), _) => {
+                choice.holders.clone()
+            }
             _ => Vec::new(),
         }
     }
 
     /// Returns the next action. After every input, call this until it returns `None`.
-    pub fn poll(&mut self) -> Option<Duty> {
+    pub fn poll(&mut self) -> Option<ReplicatorAction> {
         self.duties.pop_front()
     }
 
@@ -178,20 +181,23 @@ impl Replicator {
             }
             Invocation::Values(_) | Invocation::Bytes { .. } => CallAnswer::NoSuchMethod,
         };
-        self.duties.push_back(Duty::Answer(r.request, answer));
+        self.duties.push_back(ReplicatorAction::Answer(r.request, answer));
     }
 
     fn apply(&mut self, request: u64, change: Change) {
         let applied = self.replica.apply(change);
-        self.duties.extend(applied.differences.into_iter().map(Duty::Changed));
+        self.duties.extend(applied.differences.into_iter().map(ReplicatorAction::Changed));
         self.held_responses.push_back((request, CallAnswer::Done(Reply::Value(applied.reply))));
         if self.held_responses.len() > MAX_HELD_RESPONSES
             && let Some((oldest, _)) = self.held_responses.pop_front()
         {
-            self.duties.push_back(Duty::Answer(oldest, failed("the replica is not in sync yet")));
+            self.duties.push_back(ReplicatorAction::Answer(
+                oldest,
+                failed("the replica is not in sync yet"),
+            ));
         }
-        self.stage = match core::mem::replace(&mut self.stage, Stage::Entered) {
-            Stage::FetchFailed(choice) => self.fetch(choice, Vec::new()),
+        self.stage = match core::mem::replace(&mut self.stage, SyncPhase::Entered) {
+            SyncPhase::FetchFailed(choice) => self.fetch(choice, Vec::new()),
             other => other,
         };
         self.advance();
@@ -205,13 +211,13 @@ impl Replicator {
             let java: Vec<Uuid> = view.members.iter().copied().filter(keeps).collect();
             if !java.is_empty() {
                 let why = "JGroups members keep their own map in a merge";
-                self.duties.push_back(Duty::Diverged(java, why.into()));
+                self.duties.push_back(ReplicatorAction::Diverged(java, why.into()));
             }
             self.merged = Some(partition.members);
         }
         self.announcements.forget_leavers(view);
         self.view = Some(view.clone());
-        self.stage = Stage::Entered;
+        self.stage = SyncPhase::Entered;
         self.advance();
     }
 
@@ -242,9 +248,9 @@ impl Replicator {
             *answer = CallAnswer::Failed(Failure::CoveredByState);
         }
         if !self.sources.is_empty() {
-            self.duties.push_back(Duty::Merged(take(&mut self.sources), lost));
+            self.duties.push_back(ReplicatorAction::Merged(take(&mut self.sources), lost));
         }
-        if let Stage::Fetching(choice, _) = &self.stage {
+        if let SyncPhase::Fetching(choice, _) = &self.stage {
             self.merged = None;
             self.stage = self.enter_sync(choice.lineage);
         }
@@ -255,8 +261,8 @@ impl Replicator {
     /// Ends the running fetch without a state.
     pub fn not_fetched(&mut self, why: String) {
         self.fetch_running = false;
-        if let Stage::Fetching(choice, mut failures) =
-            core::mem::replace(&mut self.stage, Stage::Entered)
+        if let SyncPhase::Fetching(choice, mut failures) =
+            core::mem::replace(&mut self.stage, SyncPhase::Entered)
         {
             failures.push(why);
             self.stage = self.fetch(choice, failures);
@@ -275,41 +281,46 @@ impl Replicator {
         let Some(view) = self.view.clone().filter(|_| !self.fetch_running) else { return };
         let decided = !self.has_primary || self.primary_status.is_some_and(|(of, _)| of == view.id);
         match self.stage {
-            Stage::Entered if !self.compares() => self.stage = self.follow(self.presumed(&view)),
-            Stage::Entered if decided => {
-                self.announce(Announcement::Ready, &view);
-                self.stage = Stage::Ready;
+            SyncPhase::Entered if !self.compares() => {
+                self.stage = self.follow(self.choice_from_views(&view))
             }
-            Stage::Ready if self.announcements.silent(&view).is_empty() => {
+            SyncPhase::Entered if decided => {
+                self.announce(Announcement::Ready, &view);
+                self.stage = SyncPhase::Ready;
+            }
+            SyncPhase::Ready if self.announcements.silent(&view).is_empty() => {
                 let Self { lineage, yields, .. } = *self;
                 let fingerprint = self.replica.fingerprint();
                 self.announce(
                     Announcement::Summary(Summary { lineage, yields, fingerprint }),
                     &view,
                 );
-                self.stage = Stage::Summarized;
+                self.stage = SyncPhase::Summarized;
             }
-            Stage::Summarized => {
+            SyncPhase::Summarized => {
                 if let Some(choice) = self.announcements.choice(&view) {
                     self.stage = self.follow(choice);
                 }
             }
             _ => {}
         }
-        if matches!(self.stage, Stage::InSync) {
-            self.duties
-                .extend(self.held_responses.drain(..).map(|(to, answer)| Duty::Answer(to, answer)));
+        if matches!(self.stage, SyncPhase::InSync) {
+            self.duties.extend(
+                self.held_responses
+                    .drain(..)
+                    .map(|(to, answer)| ReplicatorAction::Answer(to, answer)),
+            );
         }
     }
 
     fn announce(&mut self, announcement: Announcement, view: &View) {
         let ask = Invocation::Values(announcement.to_call(view.id));
         let call = Call { to: None, ask, wait: Wait::None, flags: Flags::empty(), filter: None };
-        self.duties.push_back(Duty::Call(call));
+        self.duties.push_back(ReplicatorAction::Call(call));
     }
 
     /// Derives the choice from the views alone, for groups that do not compare replicas.
-    fn presumed(&self, view: &View) -> Choice {
+    fn choice_from_views(&self, view: &View) -> Choice {
         let mut holders = self.merged.clone().unwrap_or_else(|| view.members.to_vec());
         holders.retain(|m| view.contains(*m) && !(self.yields && *m == self.local));
         if holders.is_empty() {
@@ -318,7 +329,7 @@ impl Replicator {
         Choice { lineage: self.lineage, holders }
     }
 
-    fn follow(&mut self, choice: Choice) -> Stage {
+    fn follow(&mut self, choice: Choice) -> SyncPhase {
         if !choice.holders.contains(&self.local) {
             return self.fetch(choice, Vec::new());
         }
@@ -326,34 +337,34 @@ impl Replicator {
         // with the surviving history.
         self.generation += u64::from(self.yields || self.lineage < choice.lineage);
         if self.merged.take().is_some() {
-            self.duties.push_back(Duty::Merged(choice.holders, Vec::new()));
+            self.duties.push_back(ReplicatorAction::Merged(choice.holders, Vec::new()));
         }
         self.enter_sync(choice.lineage)
     }
 
-    fn fetch(&mut self, choice: Choice, failures: Vec<String>) -> Stage {
+    fn fetch(&mut self, choice: Choice, failures: Vec<String>) -> SyncPhase {
         if let Some(next) = choice.holders.get(failures.len()) {
-            self.duties.push_back(Duty::Fetch(*next));
+            self.duties.push_back(ReplicatorAction::Fetch(*next));
             self.sources.clone_from(&choice.holders);
             (self.fetch_running, self.yields) = (true, true);
-            return Stage::Fetching(choice, failures);
+            return SyncPhase::Fetching(choice, failures);
         }
         let why = format!("failed to fetch the surviving replica: {}", failures.join("; "));
-        self.duties.push_back(Duty::Diverged(choice.holders.clone(), why));
+        self.duties.push_back(ReplicatorAction::Diverged(choice.holders.clone(), why));
         if self.compares() {
-            return Stage::FetchFailed(choice);
+            return SyncPhase::FetchFailed(choice);
         }
         // Continue with the local replica, as JGroups members do.
         (self.merged, self.yields) = (None, false);
-        Stage::InSync
+        SyncPhase::InSync
     }
 
-    fn enter_sync(&mut self, lineage: u64) -> Stage {
+    fn enter_sync(&mut self, lineage: u64) -> SyncPhase {
         let primary =
             self.view.as_ref().filter(|v| self.primary_status == Some((v.id, PrimaryStatus::Yes)));
         self.lineage = lineage.max(primary.map_or(0, |v| v.id.id + 1));
         self.yields = false;
-        Stage::InSync
+        SyncPhase::InSync
     }
 }
 

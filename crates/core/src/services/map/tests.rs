@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::View;
-use crate::testing::solo::id;
+use crate::testing::test_stack::id;
 use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::string::ToString;
 use alloc::vec;

@@ -34,13 +34,13 @@ struct SeenIds {
 }
 
 impl SeenIds {
-    fn first_time(&mut self, number: i64) -> bool {
+    fn first_time(&mut self, request_id: i64) -> bool {
         let index = match self.above.back() {
-            Some(last) if *last >= number => self.above.binary_search(&number).err(),
+            Some(last) if *last >= request_id => self.above.binary_search(&request_id).err(),
             Some(_) | None => Some(self.above.len()),
         };
-        let Some(index) = index.filter(|_| number > self.floor) else { return false };
-        self.above.insert(index, number);
+        let Some(index) = index.filter(|_| request_id > self.floor) else { return false };
+        self.above.insert(index, request_id);
         if self.above.len() > WINDOW
             && let Some(oldest) = self.above.pop_front()
         {
@@ -51,8 +51,8 @@ impl SeenIds {
 }
 
 impl Seen {
-    /// Records request `number` of `caller`. Returns whether it is new.
-    pub(crate) fn first_time(&mut self, caller: Uuid, number: i64) -> bool {
+    /// Records request `request_id` of `caller`. Returns whether it is new.
+    pub(crate) fn first_time(&mut self, caller: Uuid, request_id: i64) -> bool {
         let Self { callers, former, left } = self;
         let ids = callers.entry(caller).or_insert_with(|| {
             let floor = former.remove(&caller);
@@ -61,7 +61,7 @@ impl Seen {
             }
             SeenIds { floor: floor.unwrap_or(0), above: VecDeque::new() }
         });
-        ids.first_time(number)
+        ids.first_time(request_id)
     }
 
     /// Installs a view. Retains only the highest id of each caller that has left.
@@ -85,7 +85,7 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
+    use crate::testing::test_stack::id;
 
     #[test]
     fn request_id_is_new_once_in_any_order() {

@@ -4,7 +4,7 @@ use super::client::correlator;
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::{Cluster, tagged};
-use crate::testing::solo::id;
+use crate::testing::test_stack::id;
 use crate::types::attributes::ByteSize;
 use crate::types::time::Time;
 use crate::wire::header::CorrelatorKind;

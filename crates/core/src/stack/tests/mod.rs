@@ -9,7 +9,7 @@ mod turns;
 
 use super::*;
 use crate::stack::protocol::{Flow, Spec, Traffic};
-use crate::testing::solo::{id, view};
+use crate::testing::test_stack::{id, view};
 use crate::wire::{Body, Header, ProtId};
 use crate::{
     Batch, Consumed, Cx, FlowEvent, MembershipEvent, Message, OpId, OpResult, SendRefusal,

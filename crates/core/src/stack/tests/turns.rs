@@ -149,7 +149,7 @@ fn layers_start_from_the_bottom_and_stop_from_the_top() {
 }
 
 #[test]
-fn a_stopped_stack_has_no_timers_and_takes_no_packets() {
+fn stopped_stack_has_no_timers_and_ignores_packets() {
     let mut run = Builder::new()
         .layer("1", NOTHING, |call, cx| {
             if let Call::Start | Call::Stop = call {

@@ -25,7 +25,8 @@ use tokio::sync::oneshot;
 /// Bytes that may be queued before every send has to wait for its result. Credit bounds each send
 /// queue, so only traffic without flow control or to many destinations reaches this.
 const LIMIT: u64 = 8_000_000;
-/// The cost in bytes at which a run of multicasts is closed.
+/// Maximum cost of a run (consecutive multicasts queued as a unit), in bytes. Once a run reaches
+/// it, the next multicast starts a new one.
 const MAX_RUN_COST: u64 = 256_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +63,13 @@ pub(crate) enum Attempt {
     Admitted,
     /// The message has to wait for credit, from this member if it is known.
     NoCredit(wire::Message, Option<Address>),
-    /// The message has to wait for the driver.
-    Crowded(wire::Message),
+    /// The message has to wait for the driver: the queue exceeds [`LIMIT`], or the message has no
+    /// flow control and sends to its destination are held back.
+    Congested(wire::Message),
     Closed,
 }
 
-/// The requests of one turn.
+/// The requests that the driver takes in one turn (event-loop iteration).
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub(crate) requests: Vec<Request>,
@@ -127,7 +129,7 @@ impl CommandQueue {
         }
         let dest = || message.dest.as_ref().and_then(wire::Address::uuid);
         if state.bytes > LIMIT || queue == QueueId::Free && state.windows.is_held(dest()) {
-            return Attempt::Crowded(message);
+            return Attempt::Congested(message);
         }
         if let Err(by) = state.windows.admit(queue, cost, oversize) {
             return Attempt::NoCredit(message, by.map(Address));
@@ -144,8 +146,9 @@ impl CommandQueue {
         Attempt::Admitted
     }
 
-    /// Like [`CommandQueue::attempt`] for a plain multicast. Takes `payload` if it is admitted.
-    pub(crate) fn attempt_bare(&self, payload: &mut Bytes) -> bool {
+    /// Like [`CommandQueue::attempt`] for a plain multicast (non-empty bytes without flags). Takes
+    /// `payload` if it is admitted.
+    pub(crate) fn attempt_plain(&self, payload: &mut Bytes) -> bool {
         let cost = send_cost(payload.len());
         let mut state = self.lock();
         let open = state.phase == Phase::Open && state.bytes <= LIMIT;
@@ -177,7 +180,7 @@ impl CommandQueue {
         let mut cancel = CancelOnDrop(self, Some(op));
         let result = result.await;
         cancel.1 = None;
-        self.replies.help();
+        self.replies.deliver_all();
         result.unwrap_or(OpResult::Refused(SendRefusal::Closed))
     }
 

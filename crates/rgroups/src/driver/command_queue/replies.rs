@@ -1,6 +1,6 @@
 //! Delivery of operation results to the waiting callers.
 //!
-//! When CPUs are scarce, the thread that the driver wakes for the first result of a turn preempts
+//! When CPUs are scarce, the thread that the driver wakes for the first result of a batch preempts
 //! the driver, finds no other work and sleeps again, which costs two context switches per result.
 //! Each woken caller therefore helps to deliver the remaining results. This is only an
 //! optimization: the driver continues until the queue is empty.
@@ -22,12 +22,12 @@ impl Replies {
     pub(crate) fn send(&self, replies: &mut Vec<Reply>) {
         if !replies.is_empty() {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(replies.drain(..));
-            self.help();
+            self.deliver_all();
         }
     }
 
     /// Delivers all queued results.
-    pub(crate) fn help(&self) {
+    pub(crate) fn deliver_all(&self) {
         let next = || self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
         while let Some((to, result)) = next() {
             // A dropped receiver means that the caller cancelled the operation.

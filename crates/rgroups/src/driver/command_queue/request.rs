@@ -1,7 +1,7 @@
 //! The entries of the command queue.
 
 use crate::Inspection;
-use crate::driver::state::{Inflow, Outlet};
+use crate::driver::state::{ChunkQueue, SendProgress};
 use bytes::Bytes;
 use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;
@@ -32,21 +32,22 @@ pub(crate) enum Request {
     },
     /// A command without a result.
     Command(Command),
-    /// Fetches a state, and passes its chunks and the outcome to `inflow`.
+    /// Fetches a state, and passes its chunks and the outcome to `chunk_queue`.
     FetchState {
         call: app::FetchState,
-        by: Time,
-        inflow: Arc<Inflow>,
+        deadline: Time,
+        chunk_queue: Arc<ChunkQueue>,
     },
-    /// Reports that the reader has a whole state, with its bytes if the reader collected them.
+    /// Reports that the reader has read the complete state, with its bytes if the reader collected
+    /// them.
     TakeState {
         take: app::TakeState,
-        whole: Option<Bytes>,
+        assembled: Option<Bytes>,
     },
-    /// Starts providing this member's state, and reports the progress to `outlet`.
+    /// Starts providing this member's state, and reports the progress to `progress`.
     ProvideState {
         answer: app::AnswerState,
-        outlet: Arc<Outlet>,
+        progress: Arc<SendProgress>,
     },
     Inspect(oneshot::Sender<Inspection>),
     /// Makes these peers unreachable.

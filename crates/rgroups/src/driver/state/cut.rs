@@ -5,16 +5,18 @@ use rgroups_core::types::state_contents::{Contents, Inclusion};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The set of multicasts that a fetched state contains. The event reader skips them.
+///
+/// `generation` counts the states that this member has fetched, so a later cut has a higher one.
 #[derive(Debug)]
 pub(crate) struct Cut {
-    pub(crate) number: u64,
+    pub(crate) generation: u64,
     contents: Contents,
     discarded: AtomicBool,
 }
 
 impl Cut {
-    pub(crate) fn new(number: u64, contents: Contents) -> Self {
-        Self { number, contents, discarded: AtomicBool::new(false) }
+    pub(crate) fn new(generation: u64, contents: Contents) -> Self {
+        Self { generation, contents, discarded: AtomicBool::new(false) }
     }
 
     /// Records that the application never received the state.

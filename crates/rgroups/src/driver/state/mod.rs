@@ -6,16 +6,16 @@
 
 mod cut;
 mod error;
-mod form;
+mod mode;
 mod provider;
 mod requester;
 mod socket;
 
 pub(crate) use cut::Cut;
-pub(crate) use form::TransferMode;
-pub(crate) use provider::Outlet;
+pub(crate) use mode::TransferMode;
+pub(crate) use provider::SendProgress;
 pub use provider::{StateResponder, StateWriter};
-pub(crate) use requester::{Fetched, Inflow};
+pub(crate) use requester::{ChunkQueue, Fetched};
 pub use requester::{StatePart, StateReader};
 pub(crate) use socket::{Acceptor, fetch as fetch_from_socket};
 

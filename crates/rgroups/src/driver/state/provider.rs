@@ -70,7 +70,7 @@ impl StateResponder {
     /// Dropping the future before flow control has accepted the state refuses the request.
     pub async fn send(self, state: impl Into<Bytes>) -> Result<(), SendError> {
         let state = state.into();
-        if let TransferMode::Socket(_) = self.inner.handle.shared.form {
+        if let TransferMode::Socket(_) = self.inner.handle.shared.transfer_mode {
             let by = self.requester();
             let not_sent = |e| match e {
                 StateError::Closed => SendError::Closed,
@@ -96,19 +96,19 @@ impl StateResponder {
     pub fn stream(self) -> StateWriter {
         self.inner.responded.store(true, Ordering::Relaxed);
         let handle = self.inner.handle.clone();
-        let sink = match &handle.shared.form {
+        let sink = match &handle.shared.transfer_mode {
             TransferMode::Whole => Sink::Whole,
             TransferMode::Parts { size } => {
-                let outlet = Arc::new(Outlet::default());
+                let progress = Arc::new(SendProgress::default());
                 let begins = StateAnswer::Begins { socket: None };
-                let (answer, progress) = (handle.answer(begins), Arc::clone(&outlet));
-                handle.shared.commands.push(Request::ProvideState { answer, outlet: progress });
-                Sink::Parts { outlet, size: *size }
+                let (answer, for_driver) = (handle.answer(begins), Arc::clone(&progress));
+                handle.shared.commands.push(Request::ProvideState { answer, progress: for_driver });
+                Sink::Parts { progress, size: *size }
             }
-            TransferMode::Socket(form) => {
-                let outlet = Arc::new(Outlet::default());
-                let conn = socket::offer(&handle, form, Arc::clone(&outlet));
-                Sink::Socket { outlet, conn }
+            TransferMode::Socket(settings) => {
+                let progress = Arc::new(SendProgress::default());
+                let conn = socket::offer(&handle, settings, Arc::clone(&progress));
+                Sink::Socket { progress, conn }
             }
         };
         let buffer = BytesMut::new();
@@ -169,26 +169,26 @@ impl PartialEq for StateResponder {
 
 /// Reports to a [`StateWriter`] how many bytes have been sent, or that the transfer was aborted.
 #[derive(Debug, Default)]
-pub(crate) struct Outlet {
-    state: Mutex<Progress>,
+pub(crate) struct SendProgress {
+    state: Mutex<ProgressState>,
 }
 
 #[derive(Debug, Default)]
-struct Progress {
+struct ProgressState {
     sent: u64,
     abort: Option<Arc<str>>,
     writer: Option<Waker>,
 }
 
-impl Outlet {
-    fn lock(&self) -> MutexGuard<'_, Progress> {
+impl SendProgress {
+    fn lock(&self) -> MutexGuard<'_, ProgressState> {
         // No code that can panic leaves the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Progress)) {
+    fn update(&self, update: impl FnOnce(&mut ProgressState)) {
         let mut state = self.lock();
-        change(&mut state);
+        update(&mut state);
         let writer = state.writer.take();
         drop(state);
         if let Some(writer) = writer {
@@ -197,13 +197,13 @@ impl Outlet {
     }
 
     /// Records the total number of bytes sent.
-    pub(crate) fn sent(&self, bytes: u64) {
-        self.change(|s| s.sent = s.sent.max(bytes));
+    pub(crate) fn record_sent(&self, bytes: u64) {
+        self.update(|s| s.sent = s.sent.max(bytes));
     }
 
     /// Aborts the transfer. The first reason is kept.
     pub(crate) fn abort(&self, why: Arc<str>) {
-        self.change(|s| {
+        self.update(|s| {
             s.abort.get_or_insert(why);
         });
     }
@@ -216,8 +216,8 @@ impl Outlet {
 /// The destination of a writer's chunks.
 enum Sink {
     Whole,
-    Parts { outlet: Arc<Outlet>, size: usize },
-    Socket { outlet: Arc<Outlet>, conn: SocketWriter },
+    Parts { progress: Arc<SendProgress>, size: usize },
+    Socket { progress: Arc<SendProgress>, conn: SocketWriter },
 }
 
 /// Streams the state to a requester. Created by [`StateResponder::stream`].
@@ -283,18 +283,19 @@ impl StateWriter {
         if let Sink::Whole = self.sink {
             self.finished = true;
             let whole = std::mem::take(&mut self.buffer).freeze();
-            return self.ended(self.handle.respond_and_wait(StateAnswer::Whole(Some(whole))).await);
+            return self
+                .to_result(self.handle.respond_and_wait(StateAnswer::Whole(Some(whole))).await);
         }
         self.flush().await?;
         if let Sink::Socket { conn, .. } = &mut self.sink {
             conn.finish().await;
         }
-        if let Some(why) = self.outlet().and_then(Outlet::abort_reason) {
-            return Err(self.not_wanted(&why));
+        if let Some(why) = self.progress().and_then(SendProgress::abort_reason) {
+            return Err(self.abort_error(&why));
         }
         let result = self.handle.respond_and_wait(StateAnswer::Ends).await;
         self.finished = true;
-        self.ended(result)
+        self.to_result(result)
     }
 
     /// Aborts the transfer with a reason. The requester then tries another member.
@@ -319,18 +320,18 @@ impl StateWriter {
         Ok(())
     }
 
-    fn outlet(&self) -> Option<&Outlet> {
+    fn progress(&self) -> Option<&SendProgress> {
         match &self.sink {
             Sink::Whole => None,
-            Sink::Parts { outlet, .. } | Sink::Socket { outlet, .. } => Some(outlet),
+            Sink::Parts { progress, .. } | Sink::Socket { progress, .. } => Some(progress),
         }
     }
 
     /// Waits until fewer than [`MAX_BUFFERED`] bytes are unsent.
     async fn wait_for_capacity(&self) -> Result<(), StateError> {
-        let Some(outlet) = self.outlet() else { return Ok(()) };
+        let Some(progress) = self.progress() else { return Ok(()) };
         let abort = poll_fn(|cx| {
-            let mut state = outlet.lock();
+            let mut state = progress.lock();
             if let Some(why) = &state.abort {
                 return Poll::Ready(Some(Arc::clone(why)));
             }
@@ -342,11 +343,11 @@ impl StateWriter {
         });
         match abort.await {
             None => Ok(()),
-            Some(why) => Err(self.not_wanted(&why)),
+            Some(why) => Err(self.abort_error(&why)),
         }
     }
 
-    fn not_wanted(&self, why: &str) -> StateError {
+    fn abort_error(&self, why: &str) -> StateError {
         if !self.handle.shared.commands.is_open() {
             return StateError::Closed;
         }
@@ -354,13 +355,13 @@ impl StateWriter {
         StateError::NotWanted { by, why: why.to_owned() }
     }
 
-    fn ended(&self, result: Option<OpResult>) -> Result<(), StateError> {
+    fn to_result(&self, result: Option<OpResult>) -> Result<(), StateError> {
         match result {
             None => Err(StateError::Closed),
             Some(OpResult::Refused(why)) => {
-                let abort_reason = self.outlet().and_then(Outlet::abort_reason);
+                let abort_reason = self.progress().and_then(SendProgress::abort_reason);
                 let why = crate::types::error::refusal(why).to_string();
-                Err(self.not_wanted(abort_reason.as_deref().unwrap_or(&why)))
+                Err(self.abort_error(abort_reason.as_deref().unwrap_or(&why)))
             }
             Some(_) => Ok(()),
         }

@@ -34,15 +34,15 @@ pub enum StatePart {
 }
 
 #[derive(Debug)]
-enum Piece {
+enum QueueItem {
     Begins { attempt: u64, provider: Uuid },
     Bytes(Bytes),
     Ends,
 }
 
 #[derive(Debug, Default)]
-struct Pieces {
-    pieces: VecDeque<Piece>,
+struct QueueState {
+    items: VecDeque<QueueItem>,
     bytes: usize,
     /// The number of the most recent attempt.
     attempt: u64,
@@ -52,7 +52,7 @@ struct Pieces {
     abandoned: bool,
 }
 
-impl Pieces {
+impl QueueState {
     fn is_over(&self, attempt: u64) -> bool {
         self.attempt != attempt || self.outcome.is_some() || self.abandoned
     }
@@ -61,15 +61,16 @@ impl Pieces {
 /// The queue of received but unread chunks. It is bounded by the window that the stack grants the
 /// provider, or by the thread that reads the socket.
 #[derive(Debug)]
-pub(crate) struct Inflow {
-    state: Mutex<Pieces>,
+pub(crate) struct ChunkQueue {
+    state: Mutex<QueueState>,
     /// Wakes the thread that reads the socket when the queue has capacity.
     not_full: Condvar,
     shared: Weak<Shared>,
 }
 
-/// The transfer and the drop of its reader race, so the last owner decides.
-impl Drop for Inflow {
+/// Raises `StateDiscarded` if the transfer completed but the reader was dropped. The two can happen
+/// in either order, so the check is made when the last owner drops the queue.
+impl Drop for ChunkQueue {
     fn drop(&mut self) {
         let state = self.lock();
         if let (true, Some(Ok(Some(_)))) = (state.abandoned, &state.outcome)
@@ -81,15 +82,15 @@ impl Drop for Inflow {
     }
 }
 
-impl Inflow {
-    fn lock(&self) -> MutexGuard<'_, Pieces> {
+impl ChunkQueue {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         // No code that can panic leaves the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Pieces)) {
+    fn update(&self, update: impl FnOnce(&mut QueueState)) {
         let mut state = self.lock();
-        change(&mut state);
+        update(&mut state);
         let reader = state.reader.take();
         drop(state);
         self.not_full.notify_all();
@@ -99,32 +100,32 @@ impl Inflow {
     }
 
     /// Starts a new attempt and discards all queued chunks.
-    pub(crate) fn begins(&self, attempt: u64, provider: Uuid) {
-        self.change(|s| {
-            s.pieces.clear();
+    pub(crate) fn begin_attempt(&self, attempt: u64, provider: Uuid) {
+        self.update(|s| {
+            s.items.clear();
             (s.bytes, s.attempt) = (0, attempt);
-            s.pieces.push_back(Piece::Begins { attempt, provider });
+            s.items.push_back(QueueItem::Begins { attempt, provider });
         });
     }
 
-    pub(crate) fn bytes(&self, bytes: Bytes) {
-        self.change(|s| {
+    pub(crate) fn push_chunk(&self, bytes: Bytes) {
+        self.update(|s| {
             s.bytes += bytes.len();
-            s.pieces.push_back(Piece::Bytes(bytes));
+            s.items.push_back(QueueItem::Bytes(bytes));
         });
     }
 
-    pub(crate) fn ends(&self) {
-        self.change(|s| s.pieces.push_back(Piece::Ends));
+    pub(crate) fn push_end(&self) {
+        self.update(|s| s.items.push_back(QueueItem::Ends));
     }
 
     /// Records the result of the operation. A state that arrived in one message is queued as a
     /// single chunk.
     pub(crate) fn close(&self, outcome: Fetched) {
-        self.change(|s| {
+        self.update(|s| {
             if let Ok(Some(FetchedState { provider, state: Some(bytes), .. })) = &outcome {
-                s.pieces.push_back(Piece::Begins { attempt: 0, provider: *provider });
-                s.pieces.push_back(Piece::Bytes(bytes.clone()));
+                s.items.push_back(QueueItem::Begins { attempt: 0, provider: *provider });
+                s.items.push_back(QueueItem::Bytes(bytes.clone()));
             }
             s.outcome.get_or_insert(outcome);
         });
@@ -142,8 +143,8 @@ impl Inflow {
 
     /// Queues a chunk from a socket, or the end of the state for `None`. Blocks until fewer than
     /// `limit` bytes are queued. Returns `false` if the attempt is over.
-    pub(super) fn feed(&self, attempt: u64, bytes: Option<Bytes>, limit: usize) -> bool {
-        let waits = |s: &mut Pieces| !s.is_over(attempt) && s.bytes >= limit;
+    pub(super) fn push_blocking(&self, attempt: u64, bytes: Option<Bytes>, limit: usize) -> bool {
+        let waits = |s: &mut QueueState| !s.is_over(attempt) && s.bytes >= limit;
         let state = self.not_full.wait_while(self.lock(), waits);
         let state = state.unwrap_or_else(PoisonError::into_inner);
         if state.is_over(attempt) {
@@ -151,8 +152,8 @@ impl Inflow {
         }
         drop(state);
         match bytes {
-            Some(bytes) => self.bytes(bytes),
-            None => self.ends(),
+            Some(bytes) => self.push_chunk(bytes),
+            None => self.push_end(),
         }
         true
     }
@@ -170,7 +171,7 @@ impl Inflow {
 #[derive(Debug)]
 pub struct StateReader {
     shared: Arc<Shared>,
-    inflow: Arc<Inflow>,
+    chunk_queue: Arc<ChunkQueue>,
     op: OpId,
     attempt: u64,
     provider: Option<Address>,
@@ -178,7 +179,7 @@ pub struct StateReader {
     returned: u64,
     reported: u64,
     total: u64,
-    /// Accumulates the state for [`StateReader::whole`].
+    /// Accumulates the state for [`StateReader::read_to_end`].
     assembled: Option<Collected>,
     finished: bool,
 }
@@ -186,7 +187,7 @@ pub struct StateReader {
 /// A state that is being assembled from chunks.
 #[derive(Debug)]
 enum Collected {
-    Some(BytesMut),
+    Partial(BytesMut),
     All(Bytes),
 }
 
@@ -198,17 +199,21 @@ impl StateReader {
         timeout: Duration,
     ) -> Result<Self, StateError> {
         let (state, not_full) = Default::default();
-        let inflow = Arc::new(Inflow { state, not_full, shared: Arc::downgrade(shared) });
+        let chunk_queue = Arc::new(ChunkQueue { state, not_full, shared: Arc::downgrade(shared) });
         let from = from.map(|a| a.0);
-        let by = shared.clock.now() + timeout;
+        let deadline = shared.clock.now() + timeout;
         let op = shared.commands.next_op();
         let call = FetchState { op, from, timeout };
-        if !shared.commands.submit(Request::FetchState { call, by, inflow: Arc::clone(&inflow) }) {
+        if !shared.commands.submit(Request::FetchState {
+            call,
+            deadline,
+            chunk_queue: Arc::clone(&chunk_queue),
+        }) {
             return Err(StateError::Closed);
         }
         Ok(Self {
             shared: Arc::clone(shared),
-            inflow,
+            chunk_queue,
             op,
             attempt: 0,
             provider: None,
@@ -255,8 +260,8 @@ impl StateReader {
     }
 
     /// Reads the whole state, as returned by [`Channel::fetch_state`](crate::Channel::fetch_state).
-    pub(crate) async fn whole(mut self) -> Result<Option<State>, StateError> {
-        self.assembled = Some(Collected::Some(BytesMut::new()));
+    pub(crate) async fn read_to_end(mut self) -> Result<Option<State>, StateError> {
+        self.assembled = Some(Collected::Partial(BytesMut::new()));
         let mut last_chunk: Option<Bytes> = None;
         while let Some(part) = self.next().await? {
             last_chunk = match part {
@@ -268,7 +273,7 @@ impl StateReader {
         let bytes = match self.assembled.take() {
             Some(Collected::All(all)) => all,
             // The state arrived in one message.
-            Some(Collected::Some(_)) | None => last_chunk.unwrap_or_default(),
+            Some(Collected::Partial(_)) | None => last_chunk.unwrap_or_default(),
         };
         Ok(Some(State { provider, bytes }))
     }
@@ -278,8 +283,8 @@ impl StateReader {
             return Poll::Ready(Ok(None));
         }
         loop {
-            let mut state = self.inflow.lock();
-            let Some(piece) = state.pieces.pop_front() else {
+            let mut state = self.chunk_queue.lock();
+            let Some(item) = state.items.pop_front() else {
                 if let Some(outcome) = state.outcome.clone() {
                     drop(state);
                     self.finished = true;
@@ -294,43 +299,43 @@ impl StateReader {
                 self.report();
                 return Poll::Pending;
             };
-            if let Piece::Bytes(b) = &piece {
+            if let QueueItem::Bytes(b) = &item {
                 state.bytes = state.bytes.saturating_sub(b.len());
             }
             drop(state);
-            self.inflow.not_full.notify_all();
+            self.chunk_queue.not_full.notify_all();
             if self.returned - self.reported >= REPORT_THRESHOLD {
                 self.report();
             }
-            match piece {
-                Piece::Begins { attempt, provider } => {
+            match item {
+                QueueItem::Begins { attempt, provider } => {
                     (self.attempt, self.returned, self.reported) = (attempt, 0, 0);
                     self.provider = Some(Address(provider));
                     if let Some(collected) = &mut self.assembled {
-                        *collected = Collected::Some(BytesMut::new());
+                        *collected = Collected::Partial(BytesMut::new());
                     }
                     return Poll::Ready(Ok(Some(StatePart::Begins(Address(provider)))));
                 }
-                Piece::Bytes(b) => {
+                QueueItem::Bytes(b) => {
                     self.returned += b.len() as u64;
                     self.total += b.len() as u64;
                     // A state that arrives in one message (attempt 0) is not copied.
-                    if let (Some(Collected::Some(partial)), 1..) =
+                    if let (Some(Collected::Partial(partial)), 1..) =
                         (&mut self.assembled, self.attempt)
                     {
                         partial.extend_from_slice(&b);
                     }
                     return Poll::Ready(Ok(Some(StatePart::Bytes(b))));
                 }
-                Piece::Ends => {
-                    let whole = match self.assembled.take() {
-                        Some(Collected::Some(partial)) => Some(partial.freeze()),
+                QueueItem::Ends => {
+                    let assembled = match self.assembled.take() {
+                        Some(Collected::Partial(partial)) => Some(partial.freeze()),
                         Some(Collected::All(all)) => Some(all),
                         None => None,
                     };
-                    self.assembled = whole.clone().map(Collected::All);
+                    self.assembled = assembled.clone().map(Collected::All);
                     let take = self.taken(Taken::All);
-                    self.shared.commands.push(Request::TakeState { take, whole });
+                    self.shared.commands.push(Request::TakeState { take, assembled });
                 }
             }
         }
@@ -353,7 +358,7 @@ impl StateReader {
 impl Drop for StateReader {
     fn drop(&mut self) {
         if !self.finished {
-            self.inflow.change(|s| s.abandoned = true);
+            self.chunk_queue.update(|s| s.abandoned = true);
             self.shared.commands.push(Request::Command(Command::Cancel(self.op)));
         }
     }

@@ -6,9 +6,9 @@
 //!
 //! Each connection has its own thread, because blocking reads and writes provide the backpressure.
 
-use super::form::SocketSettings;
-use super::provider::{MAX_BUFFERED, Outlet, RequestHandle};
-use super::requester::Inflow;
+use super::mode::SocketSettings;
+use super::provider::{MAX_BUFFERED, RequestHandle, SendProgress};
+use super::requester::ChunkQueue;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use bytes::Bytes;
@@ -47,12 +47,12 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    fn open(form: &SocketSettings) -> io::Result<Arc<Self>> {
-        let at = SocketAddr::new(form.ip, form.port);
+    fn open(settings: &SocketSettings) -> io::Result<Arc<Self>> {
+        let at = SocketAddr::new(settings.ip, settings.port);
         let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
-        if form.recv_buf > 0 {
-            socket.set_recv_buffer_size(form.recv_buf)?;
+        if settings.recv_buf > 0 {
+            socket.set_recv_buffer_size(settings.recv_buf)?;
         }
         socket.bind(&at.into())?;
         socket.listen(16)?;
@@ -60,7 +60,7 @@ impl Acceptor {
         let bound = listener.local_addr()?;
         let acceptor = Arc::new(Self {
             bound,
-            announced: form.external.announced(bound),
+            announced: settings.external.announced(bound),
             stopped: AtomicBool::new(false),
             unidentified: AtomicUsize::new(0),
             expected: Mutex::default(),
@@ -144,7 +144,7 @@ pub(super) struct SocketWriter {
 impl SocketWriter {
     pub(super) fn write(&self, bytes: Bytes) {
         if let Some(pieces) = &self.pieces {
-            // This fails only if the thread has ended, which the outlet reports.
+            // This fails only if the thread has ended, which [`SendProgress`] reports.
             let _ = pieces.send(bytes);
         }
     }
@@ -161,35 +161,35 @@ impl SocketWriter {
 /// Announces the socket address to the requester, and starts the thread that writes the chunks.
 pub(super) fn offer(
     handle: &RequestHandle,
-    form: &SocketSettings,
-    outlet: Arc<Outlet>,
+    settings: &SocketSettings,
+    progress: Arc<SendProgress>,
 ) -> SocketWriter {
     let (pieces, chunks) = mpsc::channel();
     let (done, finished) = oneshot::channel();
-    let conn = SocketWriter { buffer: form.buffer, pieces: Some(pieces), done: Some(finished) };
+    let conn = SocketWriter { buffer: settings.buffer, pieces: Some(pieces), done: Some(finished) };
     let fail = |why: String| {
-        outlet.abort(why.as_str().into());
+        progress.abort(why.as_str().into());
         handle.respond(StateAnswer::Refused(why.into()));
     };
-    let acceptor = match handle.shared.acceptor(|| Acceptor::open(form)) {
+    let acceptor = match handle.shared.acceptor(|| Acceptor::open(settings)) {
         Ok(acceptor) => acceptor,
         Err(e) => {
-            fail(format!("failed to listen on {}:{}: {e}", form.ip, form.port));
+            fail(format!("failed to listen on {}:{}: {e}", settings.ip, settings.port));
             return conn;
         }
     };
     let (stream_tx, stream_rx) = mpsc::channel();
     acceptor.lock().insert(handle.by.0, stream_tx);
     let begins = StateAnswer::Begins { socket: Some(acceptor.announced) };
-    let (answer, progress) = (handle.answer(begins), Arc::clone(&outlet));
-    handle.shared.commands.push(Request::ProvideState { answer, outlet: progress });
-    let (idle_timeout, responder, writer_outlet) =
-        (form.idle_timeout, handle.clone(), Arc::clone(&outlet));
-    let buffer = form.buffer;
+    let (answer, for_driver) = (handle.answer(begins), Arc::clone(&progress));
+    handle.shared.commands.push(Request::ProvideState { answer, progress: for_driver });
+    let (idle_timeout, responder, writer_progress) =
+        (settings.idle_timeout, handle.clone(), Arc::clone(&progress));
+    let buffer = settings.buffer;
     let spawned = thread::Builder::new().name("rgroups state out".to_owned()).spawn(move || {
-        if let Err(e) = write_state(&stream_rx, &chunks, &writer_outlet, idle_timeout, buffer) {
-            let why = format!("the connection failed: {e}");
-            writer_outlet.abort(why.as_str().into());
+        if let Err(e) = write_state(&stream_rx, &chunks, &writer_progress, idle_timeout, buffer) {
+            let why = format!("failed to write the state to the connection: {e}");
+            writer_progress.abort(why.as_str().into());
             responder.respond(StateAnswer::Refused(why.into()));
         }
         let _ = done.send(());
@@ -203,7 +203,7 @@ pub(super) fn offer(
 fn write_state(
     stream_rx: &mpsc::Receiver<TcpStream>,
     chunks: &mpsc::Receiver<Bytes>,
-    outlet: &Outlet,
+    progress: &SendProgress,
     idle_timeout: Duration,
     buffer: usize,
 ) -> io::Result<()> {
@@ -213,11 +213,11 @@ fn write_state(
     stream.set_write_timeout(Some(POLL_INTERVAL))?;
     let mut sent = 0u64;
     for piece in chunks {
-        write_all(&mut stream, &piece, outlet, idle_timeout)?;
+        write_all(&mut stream, &piece, progress, idle_timeout)?;
         sent += piece.len() as u64;
-        outlet.sent(sent);
+        progress.record_sent(sent);
     }
-    if outlet.abort_reason().is_some() {
+    if progress.abort_reason().is_some() {
         return Ok(());
     }
     stream.shutdown(std::net::Shutdown::Write)
@@ -228,7 +228,7 @@ fn write_state(
 fn write_all(
     stream: &mut TcpStream,
     mut bytes: &[u8],
-    outlet: &Outlet,
+    progress: &SendProgress,
     idle_timeout: Duration,
 ) -> io::Result<()> {
     let mut last_progress = Instant::now();
@@ -240,7 +240,7 @@ fn write_all(
                 last_progress = Instant::now();
             }
             Err(e) if is_retryable(&e) => {
-                if outlet.abort_reason().is_some()
+                if progress.abort_reason().is_some()
                     || last_progress.elapsed() >= idle_timeout.max(MIN_WRITE_TIMEOUT)
                 {
                     return Err(io::Error::new(
@@ -267,18 +267,18 @@ fn is_retryable(e: &io::Error) -> bool {
 /// Reads the state of one attempt from `at`, on a dedicated thread.
 pub(crate) fn fetch(
     shared: &Arc<Shared>,
-    inflow: &Arc<Inflow>,
-    form: &SocketSettings,
+    chunk_queue: &Arc<ChunkQueue>,
+    settings: &SocketSettings,
     (op, attempt): (OpId, u64),
     at: SocketAddr,
 ) {
-    let (reader, into, form) = (Arc::clone(shared), Arc::clone(inflow), form.clone());
+    let (reader, into, settings) = (Arc::clone(shared), Arc::clone(chunk_queue), settings.clone());
     let fail = move |shared: &Shared, why: String| {
         let take = TakeState { op, attempt, taken: Taken::Failed(why.into()) };
         shared.commands.push(Request::Command(Command::TakeState(take)));
     };
     let spawned = thread::Builder::new().name("rgroups state in".to_owned()).spawn(move || {
-        if let Err(e) = read(&reader, &into, &form, attempt, at) {
+        if let Err(e) = read(&reader, &into, &settings, attempt, at) {
             fail(&reader, format!("the connection to {at} failed: {e}"));
         }
     });
@@ -289,14 +289,14 @@ pub(crate) fn fetch(
 
 fn read(
     shared: &Shared,
-    inflow: &Inflow,
-    form: &SocketSettings,
+    chunk_queue: &ChunkQueue,
+    settings: &SocketSettings,
     attempt: u64,
     at: SocketAddr,
 ) -> io::Result<()> {
     let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
-    if form.ip.is_ipv4() == at.is_ipv4() {
-        socket.bind(&SocketAddr::new(form.ip, 0).into())?;
+    if settings.ip.is_ipv4() == at.is_ipv4() {
+        socket.bind(&SocketAddr::new(settings.ip, 0).into())?;
     }
     socket.connect_timeout(&at.into(), CONNECT_TIMEOUT)?;
     let mut stream = TcpStream::from(socket);
@@ -304,26 +304,26 @@ fn read(
     encode_addr(Some(&WireAddress::Uuid(shared.local.0)), &mut name);
     stream.write_all(&name)?;
     stream.set_read_timeout(Some(POLL_INTERVAL))?;
-    let mut buffer = vec![0u8; form.buffer];
+    let mut buffer = vec![0u8; settings.buffer];
     let mut last_progress = Instant::now();
     loop {
         match stream.read(&mut buffer) {
             Ok(0) => {
-                inflow.feed(attempt, None, usize::MAX);
+                chunk_queue.push_blocking(attempt, None, usize::MAX);
                 return Ok(());
             }
             Ok(n) => {
                 let bytes = Bytes::copy_from_slice(buffer.get(..n).unwrap_or_default());
-                if !inflow.feed(attempt, Some(bytes), MAX_BUFFERED as usize) {
+                if !chunk_queue.push_blocking(attempt, Some(bytes), MAX_BUFFERED as usize) {
                     return Ok(());
                 }
                 last_progress = Instant::now();
             }
             Err(e) if is_retryable(&e) => {
-                if inflow.is_over(attempt) {
+                if chunk_queue.is_over(attempt) {
                     return Ok(());
                 }
-                if last_progress.elapsed() >= form.idle_timeout {
+                if last_progress.elapsed() >= settings.idle_timeout {
                     return Err(io::Error::new(
                         io::ErrorKind::TimedOut,
                         "the provider stopped sending",

@@ -200,7 +200,7 @@ impl LocalIp {
     ///
     /// A peer advertises a link-local address with the scope id of its own host, which must be
     /// replaced by the local one.
-    pub(crate) fn reach(self, peer: SocketAddr) -> SocketAddr {
+    pub(crate) fn with_local_scope(self, peer: SocketAddr) -> SocketAddr {
         match peer {
             SocketAddr::V6(p) if needs_scope(p.ip()) && self.scope != 0 => {
                 SocketAddrV6::new(*p.ip(), p.port(), p.flowinfo(), self.scope).into()

@@ -82,9 +82,9 @@ fn link_local_address_has_scope_id() {
     assert_eq!(choose("fe80::7", None).expect("listed").scope, 2);
     assert_eq!(choose("2001:db8::7", None).expect("listed").scope, 0);
     let peer = "[fe80::9%5]:7800".parse().expect("an address");
-    assert_eq!(LocalIp::from(&c).reach(peer).to_string(), "[fe80::9%2]:7800");
+    assert_eq!(LocalIp::from(&c).with_local_scope(peer).to_string(), "[fe80::9%2]:7800");
     let global = "[2001:db8::9]:7800".parse().expect("an address");
-    assert_eq!(LocalIp::from(&c).reach(global), global);
+    assert_eq!(LocalIp::from(&c).with_local_scope(global), global);
 }
 
 #[test]

@@ -377,7 +377,7 @@ fn failure(f: LockFailure) -> LockError {
         LockFailure::Taken => LockError::Taken,
         LockFailure::TimedOut => LockError::Timeout,
         LockFailure::NoAnswer => LockError::NoAnswer,
-        LockFailure::OtherPermits { permits } => LockError::OtherPermits { permits },
+        LockFailure::PermitMismatch { permits } => LockError::OtherPermits { permits },
         LockFailure::TooMany { limit } => LockError::TooMany { limit },
         LockFailure::NameTooLong { limit } => LockError::NameTooLong { limit },
         LockFailure::NotHeld => LockError::Lost,

@@ -6,7 +6,7 @@ use crate::channel::ChannelBuilder;
 use crate::services::rpc::{CallOptions, Responses, Targets, invoke};
 use crate::types::error::CloseError;
 use crate::{Channel, ObjectValue};
-use rgroups_core::services::map::{Change, Commit, Namespace, Next, Undone};
+use rgroups_core::services::map::{Change, Commit, CommitFailure, Namespace, Next};
 use rgroups_core::services::rpc::{Invocation, MemberResponse};
 use rgroups_core::types::capabilities::is_rgroups;
 use std::fmt;
@@ -106,7 +106,7 @@ impl<K: Item, V: Item> MapBuilder<K, V> {
                 Ok(())
             })
             .await?;
-        let state = state.whole().await.map_err(crate::ConnectError::from)?;
+        let state = state.read_to_end().await.map_err(crate::ConnectError::from)?;
         let Some(replica) = started else { return Err(crate::ConnectError::Closed.into()) };
         if let Some(why) = replica.unusable() {
             return Err(MapError::State { why });
@@ -295,13 +295,13 @@ impl<K: Item, V: Item> Map<K, V> {
 
     /// Converts the failure of the change called `what` into the public error. `last` holds the
     /// responses to its last RPC.
-    fn error(&self, why: Undone, what: &str, last: Vec<MemberResponse>) -> MapError {
+    fn error(&self, why: CommitFailure, what: &str, last: Vec<MemberResponse>) -> MapError {
         let errors = |responses| {
             let responses = Responses::new(responses, what, |_| Ok(())).into_iter();
             responses.filter_map(|(member, response)| Some((member, response.err()?)))
         };
         match why {
-            Undone::NotInStep => {
+            CommitFailure::NotInStep => {
                 let mut members = self.inner.replica.waits_for();
                 if members.is_empty() {
                     members.extend(errors(last).map(|(member, _)| member));
@@ -309,13 +309,13 @@ impl<K: Item, V: Item> Map<K, V> {
                 let name = |m| self.channel().shared().label(m).to_string();
                 MapError::NotInStep { waiting_for: members.into_iter().map(name).collect() }
             }
-            Undone::NotHere(response) => {
+            CommitFailure::NotHere(response) => {
                 errors(vec![response]).next().map_or(MapError::Uncertain, |(_, e)| e.into())
             }
-            Undone::NotEverywhere(responses) => {
+            CommitFailure::NotEverywhere(responses) => {
                 MapError::NotEverywhere { missing: errors(responses).collect() }
             }
-            Undone::Uncertain => MapError::Uncertain,
+            CommitFailure::Uncertain => MapError::Uncertain,
         }
     }
 }

@@ -10,7 +10,9 @@ use crate::log::log;
 use crate::{Address, ObjectValue, block_on};
 use bytes::Bytes;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::map::{Difference, Duty, Lost, Replica, Replicator, Standing};
+use rgroups_core::services::map::{
+    Difference, Lost, Replica, Replicator, ReplicatorAction, SyncStatus,
+};
 use rgroups_core::services::rpc::Respond;
 use rgroups_core::wire::Value;
 use rgroups_core::{AppEvent, Notice, ServiceRequest, Uuid};
@@ -88,7 +90,7 @@ impl MapReplica {
         f(self.lock().replicator.replica())
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> SyncStatus {
         self.lock().replicator.standing()
     }
 
@@ -113,18 +115,18 @@ impl MapReplica {
 
     /// Performs one action. Send failures are ignored: if the driver or worker is gone, the member
     /// has left.
-    fn perform(&self, shared: &Shared, duty: Duty) {
+    fn perform(&self, shared: &Shared, duty: ReplicatorAction) {
         match duty {
-            Duty::Answer(request, answer) => {
+            ReplicatorAction::Answer(request, answer) => {
                 shared.commands.push(Request::Command(Respond { request, answer }.detached()));
             }
-            Duty::Call(call) => {
+            ReplicatorAction::Call(call) => {
                 shared
                     .commands
                     .submit(Request::Command(call.command(shared.commands.next_op(), None)));
             }
-            Duty::Fetch(from) => drop(self.jobs.send(Job::Fetch(Address(from)))),
-            Duty::Changed(Difference { key, before, now }) => {
+            ReplicatorAction::Fetch(from) => drop(self.jobs.send(Job::Fetch(Address(from)))),
+            ReplicatorAction::Changed(Difference { key, before, now }) => {
                 let key = ObjectValue::from_value(key);
                 match (now.map(ObjectValue::from_value), before.map(ObjectValue::from_value)) {
                     (Some(value), before) => self.publish(MapEvent::Set { key, value, before }),
@@ -132,11 +134,11 @@ impl MapReplica {
                     (None, None) => {}
                 }
             }
-            Duty::Merged(survivors, lost) => {
+            ReplicatorAction::Merged(survivors, lost) => {
                 let lost = lost.into_iter().map(lost_entry).collect();
                 self.publish(MapEvent::Merged { survivors: addresses(survivors), lost });
             }
-            Duty::Diverged(members, why) => {
+            ReplicatorAction::Diverged(members, why) => {
                 log!(warn, shared, code = "RG1006"; "{why}");
                 self.publish(MapEvent::Diverged { members: addresses(members), why });
             }
@@ -147,7 +149,7 @@ impl MapReplica {
     /// the state.
     fn fetch(&self, shared: &Arc<Shared>, from: Address) {
         let reader = StateReader::request(shared, Some(from), self.timeout);
-        let why = match (reader.and_then(|r| block_on(r.whole())), self.unusable()) {
+        let why = match (reader.and_then(|r| block_on(r.read_to_end())), self.unusable()) {
             (Ok(Some(_)), None) => return,
             (Ok(Some(_)), Some(why)) => why,
             (Ok(None), _) => "the member has no state to provide".to_owned(),

@@ -1,13 +1,13 @@
-//! Checks RPCs (J).
+//! Checks RPCs (invariants J1 to J6).
 //!
 //! An RPC ends in time, with one result per target that matches the events at that target. No
 //! member executes an RPC twice, and every response arrives.
 
 mod rows;
 
-use super::faults::{Faults, by, is_within};
+use super::faults::{Faults, member_violation, run_lasted_until};
 use super::transfers::Transfers;
-use super::validity::waits;
+use super::validity::credit_waits;
 use super::{Conditions, Limit, Violation, primary, tally};
 use crate::cluster::{RpcBehaviour, has_taken_effect, rpc_index};
 use crate::connections::Incarnation;
@@ -15,14 +15,14 @@ use crate::history::{CallEnd, EventKind, History, Phase, ResponseKind, RpcRecord
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Wait};
 use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, OpId, PrimaryStatus, SendRefusal, Time, Trace, Uuid, View};
-use rows::Ended;
+use rows::EndedRpc;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An RPC, pending or ended.
 struct Rpc<'a> {
     op: OpId,
-    made: &'a RpcRecord,
+    record: &'a RpcRecord,
     /// The position at which the RPC was submitted to the stack.
     began: usize,
     ended: Option<(usize, &'a CallEnd)>,
@@ -32,16 +32,16 @@ struct Rpc<'a> {
 #[derive(Default)]
 struct Executions {
     executed: BTreeMap<(OpId, Uuid), Vec<(usize, Uuid)>>,
-    given: BTreeMap<(OpId, Uuid), (usize, ResponseKind)>,
+    responded: BTreeMap<(OpId, Uuid), (usize, ResponseKind)>,
 }
 
-/// Checks J1 to J6.
+/// Checks the deadline, the results and the executions of every RPC (J1 to J6).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if h.calls.is_empty() {
         return Vec::new();
     }
-    let (rpcs, executions) = read(h);
+    let (rpcs, executions) = collect_rpcs(h);
     let (faults, transfers) = (Faults::of(h), Transfers::of(h));
     let mut found = Vec::new();
     for rpc in &rpcs {
@@ -49,7 +49,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(not_after_leaving(h, rpc));
         match rpc.ended {
             Some((to, Ok(outcome))) => {
-                let ended = Ended { rpc, rows: &outcome.rows, to, transfers: &transfers };
+                let ended = EndedRpc { rpc, rows: &outcome.rows, to, transfers: &transfers };
                 found.extend(ended.violations(h, &executions));
             }
             Some((_, result)) => found.extend(refused(h, rpc, result)),
@@ -62,14 +62,14 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-fn read(h: &History) -> (Vec<Rpc<'_>>, Executions) {
+fn collect_rpcs(h: &History) -> (Vec<Rpc<'_>>, Executions) {
     let mut rpcs: BTreeMap<OpId, Rpc<'_>> = BTreeMap::new();
     let mut executions = Executions::default();
     for (i, f) in h.facts.iter().enumerate() {
         match (&f.event, f.incarnation) {
             (EventKind::RpcStarted(op), _) => {
-                let made = &h.calls[rpc_index(*op) as usize];
-                rpcs.insert(*op, Rpc { op: *op, made, began: i, ended: None });
+                let record = &h.calls[rpc_index(*op) as usize];
+                rpcs.insert(*op, Rpc { op: *op, record, began: i, ended: None });
             }
             (EventKind::RpcEnded(op, result), _) => {
                 if let Some(rpc) = rpcs.get_mut(op) {
@@ -80,8 +80,8 @@ fn read(h: &History) -> (Vec<Rpc<'_>>, Executions) {
             (EventKind::RpcExecuted(op, by), Some(incarnation)) => {
                 executions.executed.entry((*op, h.id(incarnation))).or_default().push((i, *by));
             }
-            (EventKind::RpcResponded(op, _, given), Some(incarnation)) => {
-                executions.given.entry((*op, h.id(incarnation))).or_insert((i, *given));
+            (EventKind::RpcResponded(op, _, responded), Some(incarnation)) => {
+                executions.responded.entry((*op, h.id(incarnation))).or_insert((i, *responded));
             }
             _ => {}
         }
@@ -90,26 +90,26 @@ fn read(h: &History) -> (Vec<Rpc<'_>>, Executions) {
 }
 
 fn violation(h: &History, c: &Rpc<'_>, invariant: &'static str, text: &str) -> Violation {
-    by(h, invariant, c.made.caller, &format!("RPC {}: {text}", rpc_index(c.op)))
+    member_violation(h, invariant, c.record.caller, &format!("RPC {}: {text}", rpc_index(c.op)))
 }
 
 /// J1: an RPC ends by its deadline, unless the caller is paused.
 fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
     let began = h.facts[c.began].at;
-    let ended = match (c.ended, h.end_of(c.made.caller)) {
+    let ended = match (c.ended, h.end_of(c.record.caller)) {
         (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
         (None, None) => h.facts.last()?.at,
     };
-    let late = faults.is_late(h, "J1", c.made.caller, began..ended, c.made.within);
+    let late = faults.is_late(h, "J1", c.record.caller, began..ended, c.record.within);
     let text =
-        || format!("began at {began}, still pending at {ended}, timeout {:?}", c.made.within);
+        || format!("began at {began}, still pending at {ended}, timeout {:?}", c.record.within);
     late.then(|| violation(h, c, "J1", &text()))
 }
 
 /// J1: no RPC is pending after its caller has left.
 fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     let left =
-        h.facts_of(c.made.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
+        h.facts_of(c.record.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
     let outlives = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
     outlives.then(|| violation(h, c, "J1", "still pending when its caller left"))
 }
@@ -118,7 +118,7 @@ fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
 /// it.
 fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
-    let known = || h.facts_of(c.made.caller).take_while(|(i, _)| *i <= end);
+    let known = || h.facts_of(c.record.caller).take_while(|(i, _)| *i <= end);
     let outside = || {
         known().any(|(_, f)| matches!(f.event, EventKind::LeaveRequested | EventKind::Rejoining(_)))
             || !known().any(|(i, f)| matches!(f.event, EventKind::View(_)) && i < c.began)
@@ -149,8 +149,8 @@ fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<V
     let mut found = Vec::new();
     for rpc in rpcs {
         let views = first_views(h, rpc);
-        let caller = h.id(rpc.made.caller);
-        let is_for = |m: Uuid| match &rpc.made.to {
+        let caller = h.id(rpc.record.caller);
+        let is_for = |m: Uuid| match &rpc.record.to {
             Some(to) => {
                 to.contains(&m) || views.iter().any(|v| is_outside_full_view(v, to, caller, m))
             }
@@ -165,7 +165,7 @@ fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<V
             if !is_for(*m) {
                 found.push(violation(h, rpc, "J5", &format!("executed by non-target {name}")));
             }
-            if times.iter().any(|(_, by)| *by != h.id(rpc.made.caller)) {
+            if times.iter().any(|(_, by)| *by != h.id(rpc.record.caller)) {
                 found.push(violation(h, rpc, "J5", &format!("{name} saw the wrong caller")));
             }
         }
@@ -180,10 +180,10 @@ fn is_outside_full_view(view: &View, to: &[Uuid], caller: Uuid, m: Uuid) -> bool
     all && to.iter().all(|x| view.contains(*x)) && !view.contains(m)
 }
 
-/// Returns the views in which an RPC may have begun. A view that is installed in the same turn may
-/// precede or follow the RPC.
+/// Returns the views in which an RPC may have begun. A view that is installed in the same turn (one
+/// event-loop iteration) may precede or follow the RPC.
 fn first_views(h: &History, c: &Rpc<'_>) -> Vec<Arc<View>> {
-    let (all, began) = (h.views_of(c.made.caller), h.facts[c.began].at);
+    let (all, began) = (h.views_of(c.record.caller), h.facts[c.began].at);
     let before = all.iter().filter(|(i, _)| *i < c.began).count();
     let mut possible: Vec<Arc<View>> = Vec::new();
     for (k, (i, v)) in all.into_iter().enumerate().skip(before.saturating_sub(1)) {
@@ -205,20 +205,20 @@ fn responses_arrive(
     // A member that was recently paused or unreachable has a backlog.
     const RECOVERY: Duration = Duration::from_secs(1);
     let Some(bounds) = &c.bounds else { return Vec::new() };
-    let blocked = waits(h);
+    let blocked = credit_waits(h);
     let by_op: BTreeMap<OpId, &Rpc<'_>> = rpcs.iter().map(|c| (c.op, c)).collect();
     let mut found = Vec::new();
-    for ((op, m), (i, _)) in &executions.given {
+    for ((op, m), (i, _)) in &executions.responded {
         let Some(rpc) = by_op.get(op) else { continue };
         let (Some(callee), at) = (h.incarnation_of(*m), h.facts[*i].at) else { continue };
         let deadline = at + bounds.delivery(false);
         let since = Time(at.0.saturating_sub(RECOVERY.as_nanos() as u64));
         let Some((to, Ok(outcome))) = rpc.ended else { continue };
-        let caller = rpc.made.caller;
+        let caller = rpc.record.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
-        let ended_early = h.facts[to].at <= deadline || rpc.made.wait == Wait::None;
-        let limit =
-            (!settled(h, caller, callee, since, deadline)).then_some(Limit::SeparatedMembers);
+        let ended_early = h.facts[to].at <= deadline || rpc.record.wait == Wait::None;
+        let limit = (!stay_in_common_view(h, caller, callee, since, deadline))
+            .then_some(Limit::SeparatedMembers);
         let limit = limit.or(held.then_some(Limit::Backpressure));
         let limit =
             limit.or((!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults));
@@ -227,7 +227,7 @@ fn responses_arrive(
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
         };
         let received = outcome.rows.iter().any(|r| r.member == *m && arrived(r));
-        if !received && (ended_early || !is_within(h, deadline)) {
+        if !received && (ended_early || !run_lasted_until(h, deadline)) {
             continue;
         }
         if tally::violates("J5/time", received, limit) {
@@ -240,7 +240,7 @@ fn responses_arrive(
 
 /// Returns whether `a` and `b` are in each other's view, and neither departs or changes its view
 /// from `from` to `to`.
-fn settled(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) -> bool {
+fn stay_in_common_view(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) -> bool {
     [(a, b), (b, a)].into_iter().all(|(own, other)| {
         let views = h.views_of(own);
         let changes = views.iter().any(|(i, _)| (from..=to).contains(&h.facts[*i].at));
@@ -254,7 +254,7 @@ fn settled(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) ->
 /// ended.
 fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Option<Violation> {
     let rest = h.phase(Phase::FinalRound)?;
-    let invariant = match c.made.behaviour {
+    let invariant = match c.record.behaviour {
         RpcBehaviour::Respond => "J5",
         RpcBehaviour::Nest(_) => "J6",
         RpcBehaviour::After(_)
@@ -262,7 +262,7 @@ fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Optio
         | RpcBehaviour::Unknown
         | RpcBehaviour::Hang => return None,
     };
-    if c.began < rest || c.made.wait != Wait::All || h.phase(Phase::AtRest).is_none() {
+    if c.began < rest || c.record.wait != Wait::All || h.phase(Phase::AtRest).is_none() {
         return None;
     }
     let all_rows = |is: fn(&Status) -> bool| match c.ended {

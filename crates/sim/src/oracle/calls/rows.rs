@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// An RPC that ended with per-target results.
-pub(super) struct Ended<'a> {
+pub(super) struct EndedRpc<'a> {
     pub(super) rpc: &'a Rpc<'a>,
     pub(super) rows: &'a [MemberResponse],
     pub(super) to: usize,
     pub(super) transfers: &'a Transfers,
 }
 
-impl Ended<'_> {
+impl EndedRpc<'_> {
     pub(super) fn violations(&self, h: &History, executions: &Executions) -> Vec<Violation> {
         let views = self.views(h);
         let mut found: Vec<Violation> = Vec::new();
@@ -47,9 +47,10 @@ impl Ended<'_> {
     }
 
     /// Returns the view in which the RPC began and all later views until it ended. A view installed
-    /// in the turn in which it began may be its first or its second view.
+    /// in the turn (one event-loop iteration) in which it began may be its first or its second
+    /// view.
     fn views(&self, h: &History) -> Vec<(Time, Arc<View>)> {
-        let all = h.views_of(self.rpc.made.caller);
+        let all = h.views_of(self.rpc.record.caller);
         let before = all.iter().filter(|(i, _)| *i < self.rpc.began).count();
         let until = self.ended(h);
         let known = all.into_iter().skip(before.saturating_sub(1));
@@ -73,14 +74,14 @@ impl Ended<'_> {
     }
 
     fn is_removed(&self, h: &History, m: Uuid, v: &View) -> bool {
-        !v.contains(m) || v.reunites(h.id(self.rpc.made.caller), m)
+        !v.contains(m) || v.reunites(h.id(self.rpc.record.caller), m)
     }
 
     /// J2: there is one row for each explicit target, or for each member of the view in which the
     /// RPC began.
     fn wrong_targets(&self, h: &History) -> Option<String> {
         let rows: Vec<Uuid> = self.rows.iter().map(|r| r.member).collect();
-        let correct = match &self.rpc.made.to {
+        let correct = match &self.rpc.record.to {
             Some(to) => {
                 let mut once = BTreeSet::new();
                 rows == to.iter().copied().filter(|m| once.insert(*m)).collect::<Vec<_>>()
@@ -99,34 +100,41 @@ impl Ended<'_> {
         views: &[(Time, Arc<View>)],
     ) -> Option<String> {
         let (op, m) = (self.rpc.op, row.member);
-        let given = executions.given.get(&(op, m)).filter(|(i, _)| *i < self.to).map(|(_, g)| *g);
+        let responded =
+            executions.responded.get(&(op, m)).filter(|(i, _)| *i < self.to).map(|(_, g)| *g);
         let done = executions.executed.contains_key(&(op, m));
         let out = |certain| self.later(h, views, certain).any(|(_, v)| self.is_removed(h, m, v));
         let correct = match &row.status {
-            Status::Answered(reply) => given == Some(ResponseKind::Value) && *reply == value(op, m),
+            Status::Answered(reply) => {
+                responded == Some(ResponseKind::Value) && *reply == value(op, m)
+            }
             Status::Failed(Failure::Error { message, .. }) => {
-                given == Some(ResponseKind::Error) && message == "asked for"
+                responded == Some(ResponseKind::Error) && message == "asked for"
             }
             Status::Failed(Failure::CoveredByState) => {
                 !done && self.is_in_state(h, m, self.to, executions)
             }
             Status::Failed(Failure::MissingFromState) => !done && self.is_reported(h, m),
             Status::Failed(Failure::Overloaded | Failure::Unreadable) => false,
-            Status::NoSuchMethod => given == Some(ResponseKind::NoSuchMethod),
+            Status::NoSuchMethod => responded == Some(ResponseKind::NoSuchMethod),
             Status::Left => out(false),
             Status::Unreachable(Unreachable::NotMember) => {
                 !done && first_views(h, self.rpc).iter().any(|v| !v.contains(m))
             }
             Status::Unreachable(Unreachable::OnlyValues) | Status::Rejected => false,
             Status::TimedOut { sent } => {
-                let within = self.rpc.made.within;
+                let within = self.rpc.record.within;
                 let early = self.ended(h) + imprecision(within) < self.began(h) + within;
                 !early && (*sent || !done)
             }
             Status::NotAwaited => true,
         };
         (!correct).then(|| {
-            format!("{} has status {:?}, but its response was {given:?}", h.name_of(m), row.status)
+            format!(
+                "{} has status {:?}, but its response was {responded:?}",
+                h.name_of(m),
+                row.status
+            )
         })
     }
 
@@ -148,7 +156,7 @@ impl Ended<'_> {
     /// Returns whether `target` reported during the RPC that its state lacks messages of the
     /// caller.
     fn is_reported(&self, h: &History, target: Uuid) -> bool {
-        let caller = h.id(self.rpc.made.caller);
+        let caller = h.id(self.rpc.record.caller);
         let report = |incarnation| self.transfers.report(incarnation, caller, self.rpc.began);
         h.incarnation_of(target).and_then(report).is_some_and(|at| at < self.to)
     }
@@ -158,7 +166,7 @@ impl Ended<'_> {
     fn held_back(&self, h: &History, view_installed: Time) -> Option<Limit> {
         let turn =
             h.facts.partition_point(|f| f.at < view_installed)..position_after(h, view_installed);
-        self.transfers.is_fetching(self.rpc.made.caller, turn).then_some(Limit::HeldBackByState)
+        self.transfers.is_fetching(self.rpc.record.caller, turn).then_some(Limit::HeldBackByState)
     }
 
     /// J3: the view that removes a target decides that target's result.
@@ -171,11 +179,11 @@ impl Ended<'_> {
     ) -> Option<String> {
         let mut later = self.later(h, views, true);
         let (at, _) = later.find(|(_, v)| self.is_removed(h, row.member, v))?;
-        let since = |given: &(usize, ResponseKind)| h.facts[given.0].at > *at;
+        let since = |responded: &(usize, ResponseKind)| h.facts[responded.0].at > *at;
         let late = match row.status {
             Status::TimedOut { .. } | Status::NotAwaited => true,
             Status::Answered(_) | Status::Rejected | Status::Failed(_) | Status::NoSuchMethod => {
-                executions.given.get(&(self.rpc.op, row.member)).is_some_and(since)
+                executions.responded.get(&(self.rpc.op, row.member)).is_some_and(since)
             }
             Status::Left | Status::Unreachable(_) => false,
         };
@@ -210,7 +218,7 @@ impl Ended<'_> {
         }
         let value = |r: &&MemberResponse| matches!(r.status, Status::Answered(_));
         let from: BTreeSet<Uuid> = self.rows.iter().filter(value).map(|r| r.member).collect();
-        let satisfied = match self.rpc.made.wait {
+        let satisfied = match self.rpc.record.wait {
             Wait::None => true,
             Wait::First => !from.is_empty(),
             Wait::Majority => 2 * from.len() > self.rows.len(),
@@ -221,7 +229,7 @@ impl Ended<'_> {
             format!(
                 "ended early with {} of {of} values in mode {:?}",
                 from.len(),
-                self.rpc.made.wait
+                self.rpc.record.wait
             )
         })
     }

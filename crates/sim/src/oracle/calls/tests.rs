@@ -25,8 +25,9 @@ fn call_with(
 ) -> OpId {
     let op = rpc_op(h.calls.len());
     let to = to.map(|to| to.iter().map(|l| id(*l)).collect());
-    let made = RpcRecord { caller: from, to, wait, within: WITHIN, behaviour: e, nested_in: None };
-    h.calls.push(made);
+    let record =
+        RpcRecord { caller: from, to, wait, within: WITHIN, behaviour: e, nested_in: None };
+    h.calls.push(record);
     push(h, from, EventKind::RpcStarted(op));
     op
 }

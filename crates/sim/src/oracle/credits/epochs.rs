@@ -4,7 +4,7 @@
 //! that has departed.
 
 use super::super::{Violation, tally};
-use super::ledger::begins;
+use super::ledger::account_begins;
 use super::meter::{Meter, cost_between};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
@@ -28,11 +28,11 @@ pub(super) fn check(h: &History, meter: &Meter<'_>) -> Vec<Violation> {
                 .members
                 .iter()
                 .copied()
-                .filter(|m| begins(before.map(|b| &**b), v, h.id(incarnation), *m))
+                .filter(|m| account_begins(before.map(|b| &**b), v, h.id(incarnation), *m))
                 .collect();
             found.extend(new_accounts(h, meter, incarnation, *at..until, &new));
             for removed in before.into_iter().flat_map(|b| b.without(v)) {
-                found.extend(waits(h, incarnation, *at, removed));
+                found.extend(sends_to_removed_member_end(h, incarnation, *at, removed));
             }
             before = Some(v);
         }
@@ -93,7 +93,12 @@ fn new_account(
 }
 
 /// Checks that the view that removes a member also ends the pending unicasts to it.
-fn waits(h: &History, incarnation: Incarnation, at: usize, removed: Uuid) -> Vec<Violation> {
+fn sends_to_removed_member_end(
+    h: &History,
+    incarnation: Incarnation,
+    at: usize,
+    removed: Uuid,
+) -> Vec<Violation> {
     let is_for = |m: MessageId| h.message(m).to.as_deref() == Some(&[removed]);
     let mut open = BTreeSet::new();
     let began = h.facts[at].at;

@@ -65,8 +65,8 @@ pub(super) fn from_non_members(h: &History) -> Vec<Violation> {
         let mut current = None;
         for (_, f) in h.facts_of(incarnation) {
             match &f.event {
-                // A turn records the facts of the layers, in order, before those of the
-                // application.
+                // Within a turn (one event-loop iteration), the facts of the layers are recorded,
+                // in order, before those of the application.
                 EventKind::Trace(Trace::ViewPassed { view, .. }) => {
                     current = views.get(view).or(current)
                 }

@@ -58,14 +58,14 @@ impl<'a> Ledger<'a> {
 
 /// Returns whether the account with `peer` begins with the view `now`, which follows `before`: the
 /// peer is new, or the two members come from different partitions.
-pub(super) fn begins(before: Option<&View>, now: &View, local: Uuid, peer: Uuid) -> bool {
+pub(super) fn account_begins(before: Option<&View>, now: &View, local: Uuid, peer: Uuid) -> bool {
     let known = before.is_some_and(|v| v.contains(peer)) && now.together(local, peer);
     now.contains(peer) && !known
 }
 
 /// Returns the time at which this incarnation's account with `peer` last began before the position
 /// `until`.
-pub(super) fn beginning(
+pub(super) fn account_start_time(
     h: &History,
     incarnation: Incarnation,
     peer: Uuid,
@@ -75,7 +75,7 @@ pub(super) fn beginning(
     let mut before: Option<&View> = None;
     let mut begun = None;
     for (i, v) in views.iter().take_while(|(i, _)| *i < until) {
-        if begins(before, v, h.id(incarnation), peer) {
+        if account_begins(before, v, h.id(incarnation), peer) {
             begun = Some(h.facts[*i].at);
         }
         before = Some(v);

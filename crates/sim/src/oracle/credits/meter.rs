@@ -1,8 +1,8 @@
 //! Measures the traffic that passed flow control at both ends of each account.
 //!
 //! The traffic includes RPCs, states and total order messages, whose sizes applications do not
-//! know. All events of one turn have the same time, so an account's first turn counts as both
-//! before and after the start of the account.
+//! know. All events of one turn (one event-loop iteration) have the same time, so an account's
+//! first turn counts as both before and after the start of the account.
 
 use super::super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const COST_FLOOR: u64 = 128;
 
 /// The protocols that wrap application data in messages of their own.
-const CARRIERS: [ProtId; 6] = [
+const WRAPPING_PROTOCOLS: [ProtId; 6] = [
     ProtId::REQUEST_CORRELATOR,
     ProtId::SEQUENCER,
     ProtId::SEQUENCER2,
@@ -26,7 +26,7 @@ const CARRIERS: [ProtId; 6] = [
 ];
 
 /// The protocols that only add a header to an application's message.
-const PASSIVE: [ProtId; 2] = [ProtId::FRAG2, ProtId::RSVP];
+const HEADER_ONLY_PROTOCOLS: [ProtId; 2] = [ProtId::FRAG2, ProtId::RSVP];
 
 /// A message or fragment at one end of an account.
 #[derive(Clone, Copy, Debug)]
@@ -36,10 +36,10 @@ pub(super) struct Charge {
 }
 
 #[derive(Debug)]
-struct Departure<'a> {
+struct SentCharge<'a> {
     charge: Charge,
     message: &'a Admitted,
-    /// Whether the message belongs to one of the [`CARRIERS`].
+    /// Whether the message belongs to one of the [`WRAPPING_PROTOCOLS`].
     wrapped: bool,
 }
 
@@ -48,14 +48,14 @@ struct Departure<'a> {
 pub(super) struct Meter<'a> {
     h: &'a History,
     /// Admitted messages, by sender and destination.
-    departures: BTreeMap<(Incarnation, Option<Uuid>), Vec<Departure<'a>>>,
+    sent_charges: BTreeMap<(Incarnation, Option<Uuid>), Vec<SentCharge<'a>>>,
     /// Counted messages, by pool, sender and receiver.
-    arrivals: BTreeMap<(Pool, Uuid, Incarnation), Vec<Charge>>,
+    counted_charges: BTreeMap<(Pool, Uuid, Incarnation), Vec<Charge>>,
 }
 
 impl<'a> Meter<'a> {
     pub(super) fn new(h: &'a History) -> Self {
-        let mut meter = Self { h, departures: BTreeMap::new(), arrivals: BTreeMap::new() };
+        let mut meter = Self { h, sent_charges: BTreeMap::new(), counted_charges: BTreeMap::new() };
         // Only the first fragment carries the headers of the whole message.
         let mut wrapped_ids = BTreeSet::new();
         for f in &h.metered {
@@ -63,16 +63,21 @@ impl<'a> Meter<'a> {
             let charge = |bytes: u64| Charge { at: f.at, cost: bytes.max(COST_FLOOR) };
             match &f.event {
                 EventKind::Trace(Trace::Admitted(message)) => {
-                    let whole = message.fragment_of.map(|id| (incarnation, id));
-                    let wrapped = message.headers.iter().any(|id| CARRIERS.contains(id))
-                        || whole.is_some_and(|whole| wrapped_ids.contains(&whole));
-                    wrapped_ids.extend(whole.filter(|_| wrapped));
-                    let departure = Departure { charge: charge(message.bytes), message, wrapped };
-                    meter.departures.entry((incarnation, message.to)).or_default().push(departure);
+                    let original = message.fragment_of.map(|id| (incarnation, id));
+                    let wrapped = message.headers.iter().any(|id| WRAPPING_PROTOCOLS.contains(id))
+                        || original.is_some_and(|original| wrapped_ids.contains(&original));
+                    wrapped_ids.extend(original.filter(|_| wrapped));
+                    let sent_charge =
+                        SentCharge { charge: charge(message.bytes), message, wrapped };
+                    meter
+                        .sent_charges
+                        .entry((incarnation, message.to))
+                        .or_default()
+                        .push(sent_charge);
                 }
                 EventKind::Trace(Trace::Counted { from, pool, bytes }) => {
                     meter
-                        .arrivals
+                        .counted_charges
                         .entry((*pool, *from, incarnation))
                         .or_default()
                         .push(charge(*bytes));
@@ -83,15 +88,15 @@ impl<'a> Meter<'a> {
         meter
     }
 
-    fn departures(
+    fn sent_charges(
         &self,
         pool: Pool,
         from: Incarnation,
         to: Uuid,
-    ) -> impl Iterator<Item = &Departure<'a>> {
+    ) -> impl Iterator<Item = &SentCharge<'a>> {
         let dest = (pool == Pool::Unicast).then_some(to);
         let needs_loopback = dest.is_none() && self.h.id(from) == to;
-        let all = self.departures.get(&(from, dest)).into_iter().flatten();
+        let all = self.sent_charges.get(&(from, dest)).into_iter().flatten();
         all.filter(move |d| d.message.loopback || !needs_loopback)
     }
 
@@ -103,7 +108,7 @@ impl<'a> Meter<'a> {
         from: Incarnation,
         to: Uuid,
     ) -> impl Iterator<Item = Charge> {
-        self.departures(pool, from, to).map(|d| d.charge)
+        self.sent_charges(pool, from, to).map(|d| d.charge)
     }
 
     /// Returns the part of [`Meter::sent`] that does not belong to RPCs, states or total order.
@@ -113,7 +118,7 @@ impl<'a> Meter<'a> {
         from: Incarnation,
         to: Uuid,
     ) -> impl Iterator<Item = Charge> {
-        self.departures(pool, from, to).filter(|d| !d.wrapped).map(|d| d.charge)
+        self.sent_charges(pool, from, to).filter(|d| !d.wrapped).map(|d| d.charge)
     }
 
     /// Returns the messages that `to` counted in any of its accounts for `from`.
@@ -123,15 +128,17 @@ impl<'a> Meter<'a> {
         from: Uuid,
         to: Incarnation,
     ) -> impl Iterator<Item = Charge> {
-        self.arrivals.get(&(pool, from, to)).into_iter().flatten().copied()
+        self.counted_charges.get(&(pool, from, to)).into_iter().flatten().copied()
     }
 
     /// E6: only application data passes flow control.
     pub(super) fn protocol_traffic(&self) -> Vec<Violation> {
         let mut found = Vec::new();
-        for ((incarnation, _), departures) in &self.departures {
-            for Departure { charge, message, .. } in departures {
-                let known = |id: &ProtId| CARRIERS.contains(id) || PASSIVE.contains(id);
+        for ((incarnation, _), sent_charges) in &self.sent_charges {
+            for SentCharge { charge, message, .. } in sent_charges {
+                let known = |id: &ProtId| {
+                    WRAPPING_PROTOCOLS.contains(id) || HEADER_ONLY_PROTOCOLS.contains(id)
+                };
                 if tally::violates("E6/message", message.headers.iter().all(known), None) {
                     let (name, at, headers) =
                         (self.h.name(*incarnation), charge.at, &message.headers);

@@ -1,5 +1,5 @@
-//! Checks flow control (E): credit stays within its bounds, and so does the data queued at a
-//! receiver.
+//! Checks flow control (invariants E1 to E9): credit stays within its bounds, and so does the data
+//! queued at a receiver.
 
 mod epochs;
 mod grants;
@@ -15,14 +15,16 @@ use crate::history::{EventKind, Fact, History, Phase};
 use grants::Grants;
 use ledger::Ledger;
 use meter::Meter;
-use rest::Pair;
+use rest::AccountEnds;
 use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::{Pool, Time, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Checks E1, E5, E6 (only application messages use credit), E7 and E9. At rest, also checks E2 (no
-/// credit is duplicated), E3 and E4 (no credit is lost).
+/// Checks that:
+/// - Balances and unread bytes are bounded (E1 and E7), and new accounts are full (E5).
+/// - Only application messages use credit (E6), and each grant is applied at most once (E9).
+/// - At rest, no credit is duplicated (E2) or lost (E4), and only members have accounts (E3).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -89,7 +91,8 @@ fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
     .collect()
 }
 
-/// Checks E2, E3, E4 and E6 against the first sample that each member takes at rest.
+/// Checks the first sample that each member takes at rest for duplicated credit (E2), wrong
+/// accounts (E3), lost credit (E4) and credit used by protocol messages (E6).
 fn at_rest(
     h: &History,
     ledger: &Ledger<'_>,
@@ -119,7 +122,7 @@ fn at_rest(
     for ((pool, sender, receiver), at_sender) in &accounts {
         let (pool, sender, receiver) = (*pool, *sender, *receiver);
         let Some(at_receiver) = accounts.get(&(pool, receiver, sender)) else { continue };
-        let pair = Pair { pool, sender, receiver, at_sender, at_receiver };
+        let pair = AccountEnds { pool, sender, receiver, at_sender, at_receiver };
         found.extend(rest::check(h, ledger, meter, grants, &pair, rest));
     }
     found

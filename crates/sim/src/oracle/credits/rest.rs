@@ -23,7 +23,7 @@
 
 use super::super::{Limit, Violation, tally};
 use super::grants::{Grant, Grants};
-use super::ledger::{Ledger, beginning};
+use super::ledger::{Ledger, account_start_time};
 use super::meter::{Meter, cost_between};
 use crate::connections::Incarnation;
 use crate::history::History;
@@ -32,7 +32,7 @@ use rgroups_core::{Pool, Time, View};
 use std::collections::BTreeMap;
 
 /// Both ends of an account.
-pub(super) struct Pair<'a> {
+pub(super) struct AccountEnds<'a> {
     pub(super) pool: Pool,
     pub(super) sender: Incarnation,
     pub(super) receiver: Incarnation,
@@ -41,7 +41,7 @@ pub(super) struct Pair<'a> {
 }
 
 /// The times at which an account began at its two ends.
-struct Begun {
+struct StartTimes {
     sender: Time,
     receiver: Time,
 }
@@ -52,13 +52,16 @@ pub(super) fn check(
     ledger: &Ledger<'_>,
     meter: &Meter<'_>,
     grants: &Grants,
-    p: &Pair<'_>,
+    p: &AccountEnds<'_>,
     rest: usize,
 ) -> Vec<Violation> {
     let (sender, receiver) = (h.id(p.sender), h.id(p.receiver));
-    let begun = (beginning(h, p.sender, receiver, rest), beginning(h, p.receiver, sender, rest));
+    let begun = (
+        account_start_time(h, p.sender, receiver, rest),
+        account_start_time(h, p.receiver, sender, rest),
+    );
     let (Some(s), Some(r)) = begun else { return Vec::new() };
-    let begun = Begun { sender: s, receiver: r };
+    let begun = StartTimes { sender: s, receiver: r };
     let key = (p.pool, receiver, sender);
     let none = Vec::new();
     let grants = grants.get(&key).unwrap_or(&none);
@@ -107,7 +110,7 @@ pub(super) fn check(
 ///
 /// Messages of equal cost are indistinguishable. A count is attributed to later messages first, and
 /// the remainder is included only as far as earlier messages of that cost were still in flight.
-fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
+fn in_flight(h: &History, meter: &Meter<'_>, p: &AccountEnds<'_>, begun: &StartTimes) -> u64 {
     #[derive(Default)]
     struct Messages {
         outstanding: i64,
@@ -134,7 +137,12 @@ fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64
 /// Returns the bytes of multicasts that were outstanding when the receiver entered a merged view
 /// after missing at least two views of its subgroup. The receiver cannot rule out that it was
 /// excluded meanwhile, so it skips them.
-fn skipped_at_merge(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
+fn skipped_at_merge(
+    h: &History,
+    meter: &Meter<'_>,
+    p: &AccountEnds<'_>,
+    begun: &StartTimes,
+) -> u64 {
     let (sender, receiver) = (h.id(p.sender), h.id(p.receiver));
     let views = h.views_of(p.receiver);
     let merges = views.windows(2).filter_map(|pair| {
@@ -152,7 +160,7 @@ fn skipped_at_merge(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun)
 }
 
 /// Returns the bytes that were granted in the old account and applied to the new one.
-fn late_grants(grants: &[Grant], begun: &Begun) -> u64 {
+fn late_grants(grants: &[Grant], begun: &StartTimes) -> u64 {
     let late = grants
         .iter()
         .filter(|g| g.at <= begun.receiver && g.applied.is_some_and(|at| at >= begun.sender));
@@ -161,7 +169,7 @@ fn late_grants(grants: &[Grant], begun: &Begun) -> u64 {
 
 /// Returns the bytes that were granted in the new account and either never applied or applied to
 /// the old one.
-fn lost_grants(grants: &[Grant], begun: &Begun) -> u64 {
+fn lost_grants(grants: &[Grant], begun: &StartTimes) -> u64 {
     let lost = grants
         .iter()
         .filter(|g| g.at >= begun.receiver && g.applied.is_none_or(|at| at <= begun.sender));

@@ -53,7 +53,7 @@ fn credit(h: &mut History, at: Incarnation, from: Incarnation, bytes: u64) {
 }
 
 /// Records an admitted multicast of `size` bytes.
-fn cast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
+fn multicast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
     let m = send(h, from, None);
     h.messages[m.0 as usize].size = size;
     admit(h, from, size as u64, &[]);
@@ -136,7 +136,7 @@ fn duplicated_credit_violates_e2() {
 #[test]
 fn excess_credit_is_bounded_by_traffic_in_flight() {
     let mut h = together();
-    let crossing = cast(&mut h, A, 300);
+    let crossing = multicast(&mut h, A, 300);
     merge(&mut h, A, 5);
     merge(&mut h, B, 5);
     deliver(&mut h, B, crossing);
@@ -166,7 +166,7 @@ fn extra_or_missing_account_violates_e3() {
 #[test]
 fn lost_credit_violates_e4() {
     let mut h = together();
-    let m = cast(&mut h, A, 300);
+    let m = multicast(&mut h, A, 300);
     for incarnation in [A, B, C] {
         count(&mut h, incarnation, A, 300);
         deliver(&mut h, incarnation, m);
@@ -184,7 +184,7 @@ fn lost_credit_violates_e4() {
 #[test]
 fn lost_grant_does_not_violate_e4() {
     let mut h = together();
-    let m = cast(&mut h, A, 300);
+    let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     grant(&mut h, B, A, 300);
     phase(&mut h, Phase::AtRest);
@@ -196,7 +196,7 @@ fn lost_grant_does_not_violate_e4() {
 #[test]
 fn partly_used_new_account_violates_e5() {
     let mut h = together();
-    let m = cast(&mut h, A, 300);
+    let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     merge(&mut h, A, 5);
     sample(&mut h, A, B, |a| a.balance = 700);
@@ -221,7 +221,7 @@ fn waiting_for_a_departed_member_violates_e5() {
 #[test]
 fn charged_protocol_message_violates_e6() {
     let mut h = together();
-    let m = cast(&mut h, A, 300);
+    let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     admit(&mut h, A, 200, &[]);
     come_to_rest(&mut h);
@@ -272,11 +272,11 @@ fn only_messages_before_account_start_may_be_uncounted() {
         let mut h = together();
         merge(&mut h, A, 5);
         if early {
-            cast(&mut h, A, 300);
+            multicast(&mut h, A, 300);
         }
         merge(&mut h, B, 5);
         if !early {
-            cast(&mut h, A, 300);
+            multicast(&mut h, A, 300);
         }
         come_to_rest(&mut h);
         sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));

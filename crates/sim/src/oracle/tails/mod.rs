@@ -1,11 +1,11 @@
-//! Checks tail repair (C11a): the survivors of a view change have delivered the same last
-//! multicasts of the departed members, or raise `FlushIncomplete`.
+//! Checks tail repair (C11a): the survivors of a view change have delivered the same tail (the last
+//! multicasts of a departed member), or raise `FlushIncomplete`.
 //!
 //! The event is checked too, as `C11a/event`: it is a violation unless deliveries differed or a
 //! documented limit applied. Every removal counts as a case, with or without the event, so the
 //! exempted share is the share of removals in which a false event would be accepted.
 
-use super::faults::{Faults, Kind};
+use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
@@ -25,11 +25,11 @@ struct Transition {
     at: usize,
     waited_since: Time,
     /// The `FlushIncomplete` that the member raised before `to`, if any.
-    unknown: Option<UnknownTailEvent>,
+    incomplete: Option<FlushIncompleteEvent>,
 }
 
 /// A `FlushIncomplete` event that was raised before a view.
-struct UnknownTailEvent {
+struct FlushIncompleteEvent {
     at: Time,
     /// The time at which any member began to wait for that view, or this member for a view that it
     /// replaced.
@@ -47,50 +47,59 @@ impl Transition {
 /// The maximum time for which a pending view waits to be installed.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// The minimum wait that counts as a timeout. The deciding member waits one second for a report.
+/// The minimum wait that counts as a timeout. The member that collects the survivors' reports waits
+/// one second for each.
 pub(super) const MIN_REPORT_WAIT: Duration = Duration::from_millis(750);
 
 /// The maximum time to re-establish connections after a fault has ended.
 const RECOVERY: Duration = Duration::from_secs(2);
 
-/// Checks C11a for a stack without total order.
+/// Checks that survivors agree on tails (C11a), for a stack without total order.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
-    let run = Run::of(h, false);
+    let run = TailChecker::of(h, false);
     [run.disagreements(), run.false_events()].concat()
 }
 
 /// Checks that the survivors delivered the same tails.
 pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
-    Run::of(h, c.ordered).disagreements()
+    TailChecker::of(h, c.ordered).disagreements()
 }
 
 /// Checks `FlushIncomplete` events. Views must be at the positions at which the stack installed
 /// them.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
-    Run::of(h, c.ordered).false_events()
+    TailChecker::of(h, c.ordered).false_events()
 }
 
 /// The data about a run that the checks need.
-struct Run<'a> {
+struct TailChecker<'a> {
     h: &'a History,
     transitions: Vec<Transition>,
     /// The position at which each message was handed to the stack.
     sent: BTreeMap<MessageId, usize>,
     transfers: Transfers,
     faults: Faults,
-    cuts: Vec<(Time, Time, Host, Host)>,
+    link_outages: Vec<(Time, Time, Host, Host)>,
     /// Whether the stack has total order, in which the coordinator's tail contains messages of all
     /// members.
     ordered: bool,
 }
 
-impl<'a> Run<'a> {
+impl<'a> TailChecker<'a> {
     fn of(h: &'a History, ordered: bool) -> Self {
         let members = h.all_incarnations().filter(|l| capabilities::is_rgroups(h.id(*l)));
         let transitions = members.flat_map(|l| transitions(h, l)).collect();
         let (sent, transfers) = (sent(h), Transfers::of(h));
-        Self { h, transitions, sent, transfers, faults: Faults::of(h), cuts: cuts(h), ordered }
+        Self {
+            h,
+            transitions,
+            sent,
+            transfers,
+            faults: Faults::of(h),
+            link_outages: link_outages(h),
+            ordered,
+        }
     }
 
     /// Returns all transitions into the same view as `p`, including `p`.
@@ -112,7 +121,8 @@ impl<'a> Run<'a> {
     fn false_events(&self) -> Vec<Violation> {
         let cases = self.transitions.iter().filter_map(|p| {
             let removed = p.from.without(&p.to);
-            let is_case = p.unknown.is_some() || !removed.is_empty() && p.survivors().count() > 1;
+            let is_case =
+                p.incomplete.is_some() || !removed.is_empty() && p.survivors().count() > 1;
             is_case.then_some((p, removed))
         });
         let discards = self.h.facts.iter().enumerate().filter_map(|(at, f)| {
@@ -137,7 +147,7 @@ impl<'a> Run<'a> {
         let since = start(h, p, sender).zip(start(h, q, sender)).map(|(a, b)| a.max(b));
         let difference = self.difference(p, q, sender, since.unwrap_or(0), true);
         let reported = |p: &Transition| {
-            let mut of = p.unknown.iter().flat_map(|u| &u.of);
+            let mut of = p.incomplete.iter().flat_map(|u| &u.of);
             of.any(|m| *m == s || self.ordered && *m == p.from.coordinator())
         };
         let knows = |p: &Transition, q: &Transition| {
@@ -235,7 +245,7 @@ impl<'a> Run<'a> {
                 && survivors.iter().any(|p| p.incarnation == q.incarnation && q.at <= p.at)
         };
         let names_sequencer = |q: &Transition| {
-            q.unknown.as_ref().is_some_and(|u| u.of.contains(&q.from.coordinator()))
+            q.incomplete.as_ref().is_some_and(|u| u.of.contains(&q.from.coordinator()))
         };
         self.ordered && self.transitions.iter().any(|q| since_sent(q) && names_sequencer(q))
     }
@@ -284,33 +294,33 @@ impl<'a> Run<'a> {
     ) -> Option<Violation> {
         let h = self.h;
         let hypothetical =
-            UnknownTailEvent { at: h.facts[p.at].at, since: p.waited_since, of: removed };
-        let unknown = p.unknown.as_ref().unwrap_or(&hypothetical);
-        let holds = p.unknown.is_none() || self.deliveries_differ(p, unknown, together);
-        tally::violates("C11a/event", holds, self.limit(p, unknown)).then(|| {
+            FlushIncompleteEvent { at: h.facts[p.at].at, since: p.waited_since, of: removed };
+        let incomplete = p.incomplete.as_ref().unwrap_or(&hypothetical);
+        let holds = p.incomplete.is_none() || self.deliveries_differ(p, incomplete, together);
+        tally::violates("C11a/event", holds, self.limit(p, incomplete)).then(|| {
             let (name, view) = (h.name(p.incarnation), p.to.id.id);
             let text = format!("{name} raised FlushIncomplete before view {view} without cause");
             Violation::new("C11a", text)
         })
     }
 
-    /// Returns the members whose multicasts are in the tails that `unknown` names.
-    fn authors(&self, p: &Transition, unknown: &UnknownTailEvent) -> Vec<Incarnation> {
-        let sequencer = self.ordered && unknown.of.contains(&p.from.coordinator());
-        let authors = if sequencer { &p.from.members[..] } else { &unknown.of[..] };
+    /// Returns the members whose multicasts are in the tails that `incomplete` names.
+    fn authors(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> Vec<Incarnation> {
+        let sequencer = self.ordered && incomplete.of.contains(&p.from.coordinator());
+        let authors = if sequencer { &p.from.members[..] } else { &incomplete.of[..] };
         authors.iter().filter_map(|m| self.h.incarnation_of(*m)).collect()
     }
 
     fn deliveries_differ(
         &self,
         p: &Transition,
-        unknown: &UnknownTailEvent,
+        incomplete: &FlushIncompleteEvent,
         together: &[&Transition],
     ) -> bool {
         let h = self.h;
         let pairs = together.iter().flat_map(|a| together.iter().map(move |b| (*a, *b)));
         let mut pairs = pairs.filter(|(a, b)| a.incarnation < b.incarnation);
-        let authors = self.authors(p, unknown);
+        let authors = self.authors(p, incomplete);
         pairs.any(|(a, b)| {
             authors.iter().any(|s| {
                 let since = start(h, a, *s).max(start(h, b, *s));
@@ -319,28 +329,28 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns the limit under which `p` may raise `unknown` although the survivors delivered the
+    /// Returns the limit under which `p` may raise `incomplete` although the survivors delivered the
     /// same messages.
-    fn limit(&self, p: &Transition, unknown: &UnknownTailEvent) -> Option<Limit> {
+    fn limit(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> Option<Limit> {
         let (h, own) = (self.h, self.h.id(p.incarnation));
         let incarnations: Vec<Incarnation> =
             p.survivors().filter_map(|m| h.incarnation_of(m)).collect();
-        let timed_out = unknown.at >= unknown.since + MIN_REPORT_WAIT;
+        let timed_out = incomplete.at >= incomplete.since + MIN_REPORT_WAIT;
         if p.survivors().any(|m| !capabilities::is_rgroups(m)) {
             Some(Limit::JavaMembers)
         } else if p.survivors().any(|m| p.to.reunites(own, m)) {
             Some(Limit::TailInMerge)
         } else if timed_out
-            && was_unreachable(h, &self.faults, &incarnations, unknown.since, unknown.at)
-            || self.was_unknown_before(p, unknown, &incarnations)
+            && was_unreachable(h, &self.faults, &incarnations, incomplete.since, incomplete.at)
+            || self.was_reported_before(p, incomplete, &incarnations)
         {
             Some(Limit::UnknownTail)
-        } else if timed_out && self.followed_another_view(p, unknown, &incarnations) {
+        } else if timed_out && self.followed_another_view(p, incomplete, &incarnations) {
             Some(Limit::ConcurrentViews)
-        } else if self.lacks_common_start(p, unknown, &incarnations) {
+        } else if self.lacks_common_start(p, incomplete, &incarnations) {
             Some(Limit::TailWithoutCommonStart)
-        } else if self.positions_differ(p, unknown, &incarnations)
-            || self.merge_replaced_sequencer(p, unknown)
+        } else if self.positions_differ(p, incomplete, &incarnations)
+            || self.merge_replaced_sequencer(p, incomplete)
         {
             Some(Limit::NoTailRepair)
         } else {
@@ -350,10 +360,10 @@ impl<'a> Run<'a> {
 
     /// Returns whether a survivor raised the event for the same member before an earlier view. That
     /// decision is final.
-    fn was_unknown_before(
+    fn was_reported_before(
         &self,
         p: &Transition,
-        unknown: &UnknownTailEvent,
+        incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
         let earlier =
@@ -362,14 +372,14 @@ impl<'a> Run<'a> {
         // member has returned since.
         let skipped = |q: &&Transition| q.to.id.id > p.from.id.id;
         let events = self.transitions.iter().filter(earlier).filter(skipped);
-        events.flat_map(|q| &q.unknown).any(|u| u.of.iter().any(|m| unknown.of.contains(m)))
+        events.flat_map(|q| &q.incomplete).any(|u| u.of.iter().any(|m| incomplete.of.contains(m)))
     }
 
     /// Returns whether a survivor could not report because it was in, or waited for, another view.
     fn followed_another_view(
         &self,
         p: &Transition,
-        unknown: &UnknownTailEvent,
+        incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
         // No view replaces a merged one (decision 041).
@@ -377,11 +387,11 @@ impl<'a> Run<'a> {
             incarnations.contains(&q.incarnation)
                 && q.to.id == p.from.id
                 && q.to.is_merge()
-                && self.h.facts[q.at].at >= unknown.since + MIN_REPORT_WAIT
+                && self.h.facts[q.at].at >= incomplete.since + MIN_REPORT_WAIT
         };
         self.transitions.iter().any(still_merging)
             || (incarnations.iter().copied().chain(self.joined_by_skipped_merge(p)))
-                .any(|q| was_in_rival_view(self.h, q, p, unknown))
+                .any(|q| was_in_rival_view(self.h, q, p, incomplete))
     }
 
     /// Returns the members of a merged view that `p` waited for and never installed, as far as they
@@ -404,7 +414,7 @@ impl<'a> Run<'a> {
     fn lacks_common_start(
         &self,
         p: &Transition,
-        unknown: &UnknownTailEvent,
+        incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
         let h = self.h;
@@ -424,26 +434,29 @@ impl<'a> Run<'a> {
         // being lost. Otherwise a repair fails only by a timeout.
         let started_late = |q: &Incarnation| {
             let views =
-                h.views_of(*q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
+                h.views_of(*q).into_iter().take_while(|(i, _)| h.facts[*i].at <= incomplete.at);
             let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
             start.is_some_and(|(_, (i, _))| {
-                self.cuts.iter().any(|c| c.0 <= h.facts[i].at && c.1 + RECOVERY >= h.facts[i].at)
+                self.link_outages
+                    .iter()
+                    .any(|c| c.0 <= h.facts[i].at && c.1 + RECOVERY >= h.facts[i].at)
             })
         };
-        let may_fail =
-            unknown.at >= unknown.since + MIN_REPORT_WAIT || incarnations.iter().any(started_late);
-        let lost_in_partition =
-            |s: &Uuid| was_lost_in_partition(h, &self.cuts, *s, incarnations, unknown.at);
-        let all_had_excluded = || !unknown.of.is_empty() && unknown.of.iter().all(had_excluded);
-        incarnations
-            .iter()
-            .any(|q| missed_a_merge(h, *q, p, unknown) || skipped_previous_view(h, *q, p, unknown))
-            || may_fail && (all_had_excluded() || unknown.of.iter().any(lost_in_partition))
+        let may_fail = incomplete.at >= incomplete.since + MIN_REPORT_WAIT
+            || incarnations.iter().any(started_late);
+        let lost_in_partition = |s: &Uuid| {
+            was_lost_in_partition(h, &self.link_outages, *s, incarnations, incomplete.at)
+        };
+        let all_had_excluded =
+            || !incomplete.of.is_empty() && incomplete.of.iter().all(had_excluded);
+        incarnations.iter().any(|q| {
+            missed_a_merge(h, *q, p, incomplete) || skipped_previous_view(h, *q, p, incomplete)
+        }) || may_fail && (all_had_excluded() || incomplete.of.iter().any(lost_in_partition))
     }
 
     /// Returns whether a member that keeps no copies raised the event for its sequencer, which a
     /// merge has replaced or brought back from another subgroup.
-    fn merge_replaced_sequencer(&self, p: &Transition, unknown: &UnknownTailEvent) -> bool {
+    fn merge_replaced_sequencer(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> bool {
         let sequencer = p.from.coordinator();
         self.ordered
             && !capabilities::repairs_tails(self.h.id(p.incarnation))
@@ -451,7 +464,7 @@ impl<'a> Run<'a> {
             && p.to.contains(sequencer)
             && (p.to.coordinator() != sequencer
                 || p.to.reunites(self.h.id(p.incarnation), sequencer))
-            && unknown.of.contains(&sequencer)
+            && incomplete.of.contains(&sequencer)
     }
 
     /// Returns whether survivors that keep no copies stopped at different seqnos of a removed
@@ -460,11 +473,11 @@ impl<'a> Run<'a> {
     fn positions_differ(
         &self,
         p: &Transition,
-        unknown: &UnknownTailEvent,
+        incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
         let position = |incarnation: Incarnation, member: Uuid| {
-            let before = self.h.facts_of(incarnation).take_while(|(_, f)| f.at <= unknown.at);
+            let before = self.h.facts_of(incarnation).take_while(|(_, f)| f.at <= incomplete.at);
             let positions = before.filter_map(|(_, f)| match &f.event {
                 EventKind::Trace(Trace::TailPosition { view, of, delivered, ahead })
                     if *of == member && view.id > p.from.id.id =>
@@ -475,7 +488,7 @@ impl<'a> Run<'a> {
             });
             positions.last()
         };
-        unknown.of.iter().any(|member| {
+        incomplete.of.iter().any(|member| {
             let positions =
                 incarnations.iter().filter_map(|incarnation| position(*incarnation, *member));
             positions.collect::<BTreeSet<_>>().len() > 1
@@ -512,14 +525,14 @@ pub(super) fn was_unreachable(
     let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= until);
     let overlaps = |from: Time, to: Time| from <= until && to + RECOVERY >= since;
     let stopped = faults.spans().iter().any(|s| {
-        matches!(s.kind, Kind::Frozen | Kind::Slow)
+        matches!(s.kind, FaultKind::Frozen | FaultKind::Slow)
             && s.of.is_some_and(|l| members.contains(&l))
             && overlaps(s.from, s.to)
     });
     let hosts: BTreeSet<Host> = members.iter().map(|l| h.incarnations[l.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
-    stopped || members.iter().any(departed) || cuts(h).into_iter().any(is_between)
+    stopped || members.iter().any(departed) || link_outages(h).into_iter().any(is_between)
 }
 
 /// Returns the time at which any member began to wait for `view`, or `incarnation` for a view that
@@ -545,7 +558,7 @@ pub(super) fn waited_since(
 
 /// Returns whether any member raised `FlushIncomplete`.
 #[must_use]
-pub(crate) fn is_unknown(h: &History) -> bool {
+pub(crate) fn any_flush_incomplete(h: &History) -> bool {
     h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
@@ -555,7 +568,7 @@ fn was_in_rival_view(
     h: &History,
     q: Incarnation,
     p: &Transition,
-    unknown: &UnknownTailEvent,
+    incomplete: &FlushIncompleteEvent,
 ) -> bool {
     let own = h.id(p.incarnation);
     let member = |host: Host| {
@@ -566,9 +579,9 @@ fn was_in_rival_view(
             .any(|l| h.incarnations[l.0].host == host)
     };
     // The partition must overlap the wait, or the arrival of the other coordinator's view.
-    let is_cut = |rival: Time| {
-        cuts(h).into_iter().any(|(from, to, a, b)| {
-            from <= unknown.at && to >= unknown.since.min(rival) && member(a) && member(b)
+    let is_partitioned = |rival: Time| {
+        link_outages(h).into_iter().any(|(from, to, a, b)| {
+            from <= incomplete.at && to >= incomplete.since.min(rival) && member(a) && member(b)
         })
     };
     let views = h.views_of(q);
@@ -580,24 +593,29 @@ fn was_in_rival_view(
             return false;
         };
         q != p.incarnation
-            && f.at <= unknown.at
+            && f.at <= incomplete.at
             && view.id >= p.to.id.id
             && is_rival(view)
-            && is_cut(f.at)
+            && is_partitioned(f.at)
     });
     waits_for_rival
         || views.iter().enumerate().any(|(i, (at, v))| {
             let came = h.facts[*at].at;
-            let current = came <= unknown.at + LONGEST_WAIT && end_of(i) >= unknown.since;
-            current && (!v.contains(own) || is_rival(v.id) && is_cut(came))
+            let current = came <= incomplete.at + LONGEST_WAIT && end_of(i) >= incomplete.since;
+            current && (!v.contains(own) || is_rival(v.id) && is_partitioned(came))
         })
 }
 
 /// Returns whether the survivor `q` was still in a view from before a merge that united it with
 /// `p`'s member. Its report on the departed member then has a different starting point.
-fn missed_a_merge(h: &History, q: Incarnation, p: &Transition, unknown: &UnknownTailEvent) -> bool {
+fn missed_a_merge(
+    h: &History,
+    q: Incarnation,
+    p: &Transition,
+    incomplete: &FlushIncompleteEvent,
+) -> bool {
     let current =
-        h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at).last();
+        h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= incomplete.at).last();
     let Some((_, current)) = current else { return false };
     let merges = h.views_of(p.incarnation).into_iter().filter(|(i, v)| *i < p.at && v.is_merge());
     let missed = |v: &View| v.contains(h.id(q)) && v.id.id > current.id.id;
@@ -610,17 +628,17 @@ fn skipped_previous_view(
     h: &History,
     q: Incarnation,
     p: &Transition,
-    unknown: &UnknownTailEvent,
+    incomplete: &FlushIncompleteEvent,
 ) -> bool {
-    let mut before = h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
-    unknown.of.iter().any(|s| p.from.contains(*s)) && before.all(|(_, v)| v.id != p.from.id)
+    let mut before = h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= incomplete.at);
+    incomplete.of.iter().any(|s| p.from.contains(*s)) && before.all(|(_, v)| v.id != p.from.id)
 }
 
 /// Returns whether a survivor missed a multicast of `s` because it was cut off from `s`, and no
 /// other survivor has the multicast either: only `s` or other departed members had it.
 fn was_lost_in_partition(
     h: &History,
-    cuts: &[(Time, Time, Host, Host)],
+    link_outages: &[(Time, Time, Host, Host)],
     s: Uuid,
     survivors: &[Incarnation],
     until: Time,
@@ -629,10 +647,10 @@ fn was_lost_in_partition(
     let host = |l: Incarnation| h.incarnations[l.0].host;
     let unreached = |at: Time| {
         let hosts = || survivors.iter().map(|q| host(*q));
-        // A cut in either direction stalls the connection and prevents retransmission requests.
+        // An outage in either direction stalls the connection and prevents retransmission requests.
         let is_link =
             |c: &(Time, Time, Host, Host), q| [(c.2, c.3), (c.3, c.2)].contains(&(host(sender), q));
-        cuts.iter().any(|c| c.0 <= at && at <= c.1 && hosts().any(|q| is_link(c, q)))
+        link_outages.iter().any(|c| c.0 <= at && at <= c.1 && hosts().any(|q| is_link(c, q)))
     };
     let before = || h.facts.iter().take_while(|f| f.at <= until);
     let mut unreached_sends: BTreeSet<MessageId> = before()
@@ -664,17 +682,17 @@ fn was_lost_in_partition(
     unreached_sends.intersection(&multicasts).next().is_some()
 }
 
-/// Returns every cut link as (start, end, source host, destination host).
-fn cuts(h: &History) -> Vec<(Time, Time, Host, Host)> {
-    let mut cuts: Vec<(Time, Time, Host, Host)> = Vec::new();
+/// Returns every outage of a network link as (start, end, source host, destination host).
+fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
+    let mut link_outages: Vec<(Time, Time, Host, Host)> = Vec::new();
     for f in &h.facts {
         let EventKind::Split(links) = &f.event else { continue };
-        for cut in cuts.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
+        for cut in link_outages.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
             cut.1 = f.at;
         }
-        cuts.extend(links.iter().map(|(a, b)| (f.at, Time(u64::MAX), *a, *b)));
+        link_outages.extend(links.iter().map(|(a, b)| (f.at, Time(u64::MAX), *a, *b)));
     }
-    cuts
+    link_outages
 }
 
 fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
@@ -690,9 +708,9 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
         let mut events = raised.iter().filter(|(i, _, _)| between.contains(i)).peekable();
         let at = events.peek().map(|(_, at, _)| *at);
         let of = events.flat_map(|(_, _, of)| of.iter().copied()).collect();
-        let unknown = at.map(|at| UnknownTailEvent { at, since: since.min(at), of });
+        let incomplete = at.map(|at| FlushIncompleteEvent { at, since: since.min(at), of });
         let from = Arc::clone(&w[0].1);
-        Transition { incarnation, from, to, at: w[1].0, waited_since: since, unknown }
+        Transition { incarnation, from, to, at: w[1].0, waited_since: since, incomplete }
     };
     views.windows(2).map(transition).collect()
 }

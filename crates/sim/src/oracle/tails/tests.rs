@@ -55,7 +55,7 @@ fn message_sent_in_a_view_without_a_member_is_not_due() {
 }
 
 #[test]
-fn unreachable_survivor_may_raise_the_event() {
+fn unreachable_survivor_may_raise_flush_incomplete() {
     assert!(after_a_departs(false, true, true).is_empty());
 }
 
@@ -65,12 +65,12 @@ fn wait_for_view(h: &mut History, since: Time) {
 }
 
 #[test]
-fn fault_justifies_the_event_only_after_a_timeout() {
+fn fault_justifies_flush_incomplete_only_after_timeout() {
     assert_eq!(names(&after_a_departs(true, true, true)), ["C11a"]);
 }
 
 #[test]
-fn different_deliveries_justify_the_event() {
+fn different_deliveries_justify_flush_incomplete() {
     assert!(after_a_departs(false, false, true).is_empty());
 }
 
@@ -90,12 +90,12 @@ fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> 
 }
 
 #[test]
-fn event_with_all_survivors_reachable_violates_c11a() {
+fn flush_incomplete_without_faults_violates_c11a() {
     assert_eq!(names(&both_report_incomplete(|_| {})), ["C11a"]);
 }
 
 #[test]
-fn only_faults_of_survivors_justify_the_event() {
+fn only_faults_of_survivors_justify_flush_incomplete() {
     let cut = |a: usize, b: usize| {
         move |h: &mut History| push(h, A, EventKind::Split([(Host(a), Host(b))].into()))
     };
@@ -106,7 +106,7 @@ fn only_faults_of_survivors_justify_the_event() {
 }
 
 #[test]
-fn rival_view_justifies_the_event_only_in_a_partition() {
+fn competing_view_justifies_flush_incomplete_if_partitioned() {
     let rival = |cut: bool| {
         both_report_incomplete(move |h| {
             if cut {
@@ -120,7 +120,7 @@ fn rival_view_justifies_the_event_only_in_a_partition() {
 }
 
 #[test]
-fn missed_merge_justifies_the_event() {
+fn missed_merge_justifies_flush_incomplete() {
     let merged = |c_too: bool| {
         both_report_incomplete(move |h| {
             let partitions = [view(3, A, &[A, B]), view(3, C, &[C])];
@@ -135,19 +135,19 @@ fn missed_merge_justifies_the_event() {
 }
 
 #[test]
-fn skipped_previous_view_justifies_the_event() {
-    let grown = |c_too: bool| {
+fn skipped_previous_view_justifies_flush_incomplete() {
+    let with_extra_view = |c_too: bool| {
         both_report_incomplete(move |h| {
             for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
                 install(h, l, 5, A, &[A, B, C]);
             }
         })
     };
-    assert_eq!((grown(true).len(), grown(false).len()), (2, 1));
+    assert_eq!((with_extra_view(true).len(), with_extra_view(false).len()), (2, 1));
 }
 
 #[test]
-fn rival_view_justifies_the_event_after_healing() {
+fn competing_view_justifies_flush_incomplete_after_healing() {
     let waits_later = |cut: bool| {
         let mut h = together();
         push(
@@ -173,7 +173,7 @@ fn rival_view_justifies_the_event_after_healing() {
 }
 
 #[test]
-fn multicast_lost_in_a_partition_justifies_the_event() {
+fn multicast_lost_in_partition_justifies_flush_incomplete() {
     let lost_in_partition = |to: usize, had_by: Option<Incarnation>| {
         both_report_incomplete(move |h| {
             push(h, A, EventKind::Split([(Host(0), Host(to))].into()));
@@ -191,7 +191,7 @@ fn multicast_lost_in_a_partition_justifies_the_event() {
 }
 
 #[test]
-fn past_fault_does_not_justify_the_event() {
+fn past_fault_does_not_justify_flush_incomplete() {
     let found = both_report_incomplete(|h| {
         push(h, C, EventKind::Frozen(true));
         push(h, C, EventKind::Frozen(false));
@@ -201,7 +201,7 @@ fn past_fault_does_not_justify_the_event() {
 }
 
 #[test]
-fn event_without_tail_repair_requires_different_seqnos() {
+fn flush_incomplete_without_repair_needs_different_seqnos() {
     let violations = |of_c: (i64, Vec<i64>)| {
         let mut h = together();
         let view = view(9, B, &[B, C]).id;
@@ -241,7 +241,7 @@ fn only_discarded_ordered_tails_are_reported() {
         }
         let next = send(&mut h, A, None);
         deliver(&mut h, C, next);
-        let run = Run::of(&h, true);
+        let run = TailChecker::of(&h, true);
         run.disagreements().len() + run.false_events().len()
     };
     assert_eq!([violations(true, true), violations(false, false)], [0, 0]);
@@ -249,7 +249,7 @@ fn only_discarded_ordered_tails_are_reported() {
 }
 
 #[test]
-fn event_for_a_skipped_view_justifies_the_next() {
+fn flush_incomplete_for_skipped_view_may_be_repeated() {
     let unknown = |h: &mut History, l| {
         push(h, l, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
     };

@@ -53,7 +53,7 @@ pub enum Action {
     Freeze(String),
     /// Resumes the node.
     Resume(String),
-    /// Delays the node's turns.
+    /// Delays the node's turns (event-loop iterations).
     Slow(String, Duration),
     /// Sets the consumption rate of the node's application.
     Consumption(String, Consumption),
@@ -146,7 +146,7 @@ impl Configuration {
         if task.sends {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0003);
             draw.synchronous_sends();
-            tuning = tuning.unusual(&mut draw.rng);
+            tuning = tuning.with_unaligned_limits(&mut draw.rng);
             draw.subsets();
         }
         if task.calls {
@@ -443,7 +443,7 @@ impl Draw {
             Profile::Slow => self.slowness(2, 5),
             Profile::Burst => self.outages(),
             Profile::Frozen => self.frozen(),
-            Profile::Star => self.stars(),
+            Profile::Star => self.star_partitions(),
             Profile::Apart => {
                 self.long_partition();
                 self.churn(0, 2);
@@ -555,7 +555,7 @@ impl Draw {
     }
 
     /// Cuts all links except those of one hub node, for 3 to 20 s.
-    fn stars(&mut self) {
+    fn star_partitions(&mut self) {
         let when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(8));
         let hub = self.random_node();
         let outer: Vec<String> = self.names.iter().filter(|n| **n != hub).cloned().collect();

@@ -105,7 +105,7 @@ impl Draw {
                 _ => self.within(Duration::from_millis(500), Duration::from_secs(15)),
             };
             let hold = match self.rng.below(20) {
-                // Longer than it takes to exclude the holder.
+                // Longer than it takes to exclude the lock holder.
                 0 => self.within(Duration::from_secs(8), Duration::from_secs(20)),
                 1..=3 => self.within(Duration::from_secs(1), Duration::from_secs(8)),
                 _ => self.within(Duration::ZERO, Duration::from_millis(800)),

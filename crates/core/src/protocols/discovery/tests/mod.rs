@@ -3,7 +3,7 @@
 mod vectors;
 
 use super::*;
-use crate::testing::solo::{Solo, exchange, id, view};
+use crate::testing::test_stack::{TestStack, exchange, id, view};
 use crate::wire::{Body, Flags, IpAddress};
 use crate::{DiscoveryEvent, MembershipEvent, wire};
 use alloc::boxed::Box;
@@ -17,8 +17,8 @@ fn tcpping(config: TcpPingConfig) -> Discovery {
     Discovery::new(config)
 }
 
-fn member(me: u64, d: Discovery) -> Solo {
-    Solo::new(me, [Box::new(d) as Box<dyn Protocol>].into())
+fn member(me: u64, d: Discovery) -> TestStack {
+    TestStack::new(me, [Box::new(d) as Box<dyn Protocol>].into())
 }
 
 fn at(m: u64) -> SocketAddr {
@@ -60,7 +60,7 @@ fn request(of: PingData, initial: bool) -> wire::Message {
     message(wire::ProtId::PING, header, &[of])
 }
 
-fn join(s: &mut Solo) {
+fn join(s: &mut TestStack) {
     s.event_down(Event::Discovery(DiscoveryEvent::FindMembers {
         purpose: Purpose::Join,
         wanted: None,
@@ -68,7 +68,7 @@ fn join(s: &mut Solo) {
 }
 
 /// Returns the reports that reached the layers above, oldest first.
-fn found(s: &Solo) -> Vec<(Purpose, Vec<Uuid>)> {
+fn found(s: &TestStack) -> Vec<(Purpose, Vec<Uuid>)> {
     let events = s.above.lock().unwrap();
     let reports = events.iter().filter_map(|(_, e)| match e {
         Event::Discovery(DiscoveryEvent::Found { purpose, members }) => {
@@ -80,7 +80,7 @@ fn found(s: &Solo) -> Vec<(Purpose, Vec<Uuid>)> {
 }
 
 /// Returns the header, descriptions and destination of each discovery message that was sent.
-fn sent(s: &mut Solo) -> Vec<(PingHeader, Vec<PingData>, Option<Address>)> {
+fn sent(s: &mut TestStack) -> Vec<(PingHeader, Vec<PingData>, Option<Address>)> {
     let parts = s.sent().into_iter().filter_map(|m| {
         let (_, header) = m.headers.iter().next()?;
         let Header::Ping(h) = header.clone() else { return None };
@@ -161,7 +161,7 @@ fn other_joiners_are_found_by_their_requests() {
 }
 
 /// Returns the number of messages that member 1, a joiner, sent to member 2.
-fn responses(s: &mut Solo) -> usize {
+fn responses(s: &mut TestStack) -> usize {
     sent(s).iter().filter(|(_, _, dest)| *dest == Some(id(2).into())).count()
 }
 
@@ -234,7 +234,7 @@ fn non_join_responses_are_reported_immediately() {
 #[test]
 fn responses_state_role_in_installed_view() {
     let mut s = member(1, ping());
-    let ask = |s: &mut Solo| {
+    let ask = |s: &mut TestStack| {
         s.arrive(5, request(data(5, false, false), true));
         let (h, list, dest) = sent(s).remove(0);
         assert_eq!((h.kind, dest), (PingKind::Response, Some(id(5).into())));
@@ -260,7 +260,7 @@ fn a_leaving_member_ignores_discovery() {
 }
 
 #[test]
-fn only_wanted_member_responds() {
+fn targeted_discovery_gets_response_only_from_target() {
     let mut s = member(1, ping());
     let mut ask = |wanted: u64| {
         let wanted = Some([Address::from(id(wanted))].into());
@@ -470,7 +470,7 @@ fn discovery_survives_lost_first_request() {
     assert_eq!(found(&both[1]), [(Purpose::Join, [id(1)].into())]);
 }
 
-fn tcp_joiner(ports: &[u16]) -> Solo {
+fn tcp_joiner(ports: &[u16]) -> TestStack {
     let config = TcpPingConfig {
         initial_hosts: hosts(ports).into_iter().map(Into::into).collect(),
         port_range: 0,
@@ -481,14 +481,14 @@ fn tcp_joiner(ports: &[u16]) -> Solo {
     s
 }
 
-fn refuse_at(s: &mut Solo, ports: &[u16]) {
+fn refuse_at(s: &mut TestStack, ports: &[u16]) {
     for at in hosts(ports) {
         s.event_up(Event::Discovery(DiscoveryEvent::ConnectionRefused(Some(at))));
     }
 }
 
 #[test]
-fn search_ends_when_all_addresses_refuse() {
+fn discovery_ends_when_all_addresses_refuse_connections() {
     let mut s = tcp_joiner(&[7002, 7003]);
     refuse_at(&mut s, &[7002]);
     s.run(ms(10));

@@ -5,7 +5,7 @@
 use crate::node::{Bound, LinkConfig, Node, NodeEnv, RawEvent, RawOp};
 use crate::protocols::discovery::*;
 use crate::protocols::transport::{TcpConfig, Transport, TransportConfig, UdpConfig};
-use crate::testing::solo::Probe;
+use crate::testing::test_stack::Probe;
 use crate::{Command, DiscoveryEvent, GroupChange, MembershipEvent, wire};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -272,7 +272,7 @@ fn mping_request_of_other_cluster_is_ignored() {
 }
 
 #[test]
-fn search_over_tcp_ends_when_all_hosts_refuse() {
+fn tcp_discovery_ends_when_all_hosts_refuse_connections() {
     let initial_hosts = [at(7810).into(), at(7811).into()].into();
     let hosts = TcpPingConfig { initial_hosts, port_range: 0, ..TcpPingConfig::default() };
     let events = Arc::default();

@@ -44,7 +44,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
-use search::{Search, SearchPurpose, Step};
+use search::{ProbeOutcome, Search, SearchPurpose};
 
 attributes! {
     /// Failure detection through a ring of TCP connections (JGroups `FD_SOCK2`).
@@ -242,17 +242,17 @@ impl FdSock2 {
     }
 
     /// Advances a search with the outcome for its current port.
-    fn on_step(&mut self, conn: ConnId, step: Step, cx: &mut Cx<'_>) {
+    fn on_probe_outcome(&mut self, conn: ConnId, step: ProbeOutcome, cx: &mut Cx<'_>) {
         let Some(mut search) = self.take_search(conn, cx) else { return };
         match step {
-            Step::Refused | Step::Closed => {}
-            Step::Silent | Step::OtherMember | Step::Member => {
-                if step != Step::Member || search.purpose != SearchPurpose::Watch {
+            ProbeOutcome::Refused | ProbeOutcome::Closed => {}
+            ProbeOutcome::Silent | ProbeOutcome::OtherMember | ProbeOutcome::Member => {
+                if step != ProbeOutcome::Member || search.purpose != SearchPurpose::Watch {
                     stream(StreamOp::Close { conn }, cx);
                 }
             }
         }
-        if step == Step::Member {
+        if step == ProbeOutcome::Member {
             if search.purpose == SearchPurpose::Watch {
                 self.watch = Watch::Connected { neighbour: search.member, conn };
             }
@@ -420,9 +420,9 @@ impl FdSock2 {
                 let waiting = self.searches.iter().filter(|s| s.awaiting && s.dialled == peer);
                 for (conn, member) in waiting.map(|s| (s.conn, s.member)).collect::<Vec<_>>() {
                     let is_wanted = listener == Some(member) && same_cluster;
-                    self.on_step(
+                    self.on_probe_outcome(
                         conn,
-                        if is_wanted { Step::Member } else { Step::OtherMember },
+                        if is_wanted { ProbeOutcome::Member } else { ProbeOutcome::OtherMember },
                         cx,
                     );
                 }
@@ -443,7 +443,7 @@ impl FdSock2 {
                     self.lost(neighbour, Evidence::ConnectionClosed, cx);
                 }
             }
-            _ => self.on_step(conn, Step::Closed, cx),
+            _ => self.on_probe_outcome(conn, ProbeOutcome::Closed, cx),
         }
     }
 }
@@ -577,7 +577,9 @@ impl Protocol for FdSock2 {
                 }
             }
             REPEAT => self.announce(cx),
-            TimerKey(n) => self.on_step(ConnId(n.saturating_sub(SEARCH)), Step::Silent, cx),
+            TimerKey(n) => {
+                self.on_probe_outcome(ConnId(n.saturating_sub(SEARCH)), ProbeOutcome::Silent, cx)
+            }
         }
     }
 
@@ -597,8 +599,8 @@ impl Protocol for FdSock2 {
                 }
             }
             StreamEvent::Failed { conn, refused } => {
-                let step = if refused { Step::Refused } else { Step::Silent };
-                self.on_step(conn, step, cx);
+                let step = if refused { ProbeOutcome::Refused } else { ProbeOutcome::Silent };
+                self.on_probe_outcome(conn, step, cx);
             }
             StreamEvent::Frame { peer, frame } => self.on_frame(peer, frame, cx),
             StreamEvent::Closed { conn, graceful } => self.on_closed(conn, graceful, cx),

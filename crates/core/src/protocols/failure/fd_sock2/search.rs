@@ -29,7 +29,7 @@ pub(super) enum SearchPurpose {
 
 /// The outcome of trying one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ProbeOutcome {
     /// The wanted member responded.
     Member,
     /// A different member responded, so the wanted one is not on this port.
@@ -88,14 +88,14 @@ impl Search {
     }
 
     /// Records the outcome for the current port. Returns whether another attempt remains.
-    pub(super) fn advance(&mut self, step: Step, port_range: u16) -> bool {
+    pub(super) fn advance(&mut self, step: ProbeOutcome, port_range: u16) -> bool {
         match step {
-            Step::Closed if self.closed < TRIES => {
+            ProbeOutcome::Closed if self.closed < TRIES => {
                 self.closed += 1;
                 return true;
             }
-            Step::Closed | Step::Silent => self.absent = false,
-            Step::Member | Step::OtherMember | Step::Refused => {}
+            ProbeOutcome::Closed | ProbeOutcome::Silent => self.absent = false,
+            ProbeOutcome::Member | ProbeOutcome::OtherMember | ProbeOutcome::Refused => {}
         }
         self.index += 1;
         self.index <= port_range

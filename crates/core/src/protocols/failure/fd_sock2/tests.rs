@@ -4,7 +4,7 @@ use super::*;
 use crate::node::Port;
 use crate::node::tests::pipe::{Net, monitor};
 use crate::protocols::failure::{VerifySuspect2, VerifySuspect2Config};
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::test_stack::{TestStack, id, view};
 use crate::{DiscoveryEvent, FailureEvent, Group, MembershipEvent, Protocol};
 
 fn ms(n: u64) -> Duration {
@@ -222,8 +222,8 @@ fn churn_of_views_ends_in_a_watched_ring() {
     }
 }
 
-fn member(of: &[u64]) -> Solo {
-    let mut s = Solo::new(1, alone());
+fn member(of: &[u64]) -> TestStack {
+    let mut s = TestStack::new(1, alone());
     for m in of {
         let physical = Some(([127, 0, 0, 1], 7000 + *m as u16).into());
         s.stack.inject_change(crate::GroupChange::Learn { member: id(*m), name: None, physical });
@@ -239,7 +239,7 @@ fn suspect(kind: FdSock2Kind, members: &[u64]) -> WireMessage {
         .with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(header)))
 }
 
-fn above(s: &Solo) -> Vec<Uuid> {
+fn above(s: &TestStack) -> Vec<Uuid> {
     let seen = s.above.lock().expect("lock is not poisoned");
     let lists = seen.iter().filter_map(|(_, e)| match e {
         Event::Failure(FailureEvent::Suspect(l)) => {
@@ -251,7 +251,7 @@ fn above(s: &Solo) -> Vec<Uuid> {
 }
 
 /// Completes the member's connection to `m`, including the response from `m`.
-fn connect(s: &mut Solo, m: u64) -> ConnId {
+fn connect(s: &mut TestStack, m: u64) -> ConnId {
     let Some(NetOp::Stream(_, StreamOp::Connect { conn, to })) = s.stack.poll_net() else {
         panic!("expected a connection attempt")
     };
@@ -278,7 +278,7 @@ fn connect(s: &mut Solo, m: u64) -> ConnId {
 }
 
 /// Refuses every connection attempt. Returns the messages sent in the meantime.
-fn refuse_all(s: &mut Solo) -> Vec<WireMessage> {
+fn refuse_all(s: &mut TestStack) -> Vec<WireMessage> {
     let mut sent = Vec::new();
     loop {
         let ops: Vec<NetOp> = core::iter::from_fn(|| s.stack.poll_net()).collect();
@@ -375,11 +375,11 @@ fn cleared_member_is_announced_and_watched_again() {
 
 #[test]
 fn unknown_address_is_requested_without_suspicion() {
-    let mut s = Solo::new(1, alone());
+    let mut s = TestStack::new(1, alone());
     s.install(view(1, &[1, 2]));
     s.run(ms(2_600));
     assert!(above(&s).is_empty());
-    let asked = |s: &Solo| {
+    let asked = |s: &TestStack| {
         let seen = s.below.lock().expect("lock is not poisoned");
         seen.iter()
             .filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::FindMembers { .. })))
@@ -421,7 +421,7 @@ fn new_coordinator_passes_known_suspicion_up() {
 }
 
 #[test]
-fn suspicion_outlives_its_accuser() {
+fn suspicion_persists_after_its_reporter_leaves() {
     let mut s = member(&[4, 1, 2, 3]);
     connect(&mut s, 2);
     s.arrive(2, suspect(FdSock2Kind::Suspect, &[3]));

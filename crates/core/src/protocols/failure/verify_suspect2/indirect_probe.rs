@@ -79,7 +79,7 @@ impl VerifySuspect2 {
         let Some(rank) = cx.group().rank(suspect) else { return };
         let local = cx.local();
         let helps = |m: &&Uuid| {
-            **m != local && capabilities::verifies(**m) && !self.suspects.contains_key(m)
+            **m != local && capabilities::probes_indirectly(**m) && !self.suspects.contains_key(m)
         };
         let (before, after) = members.split_at(rank);
         let helpers: Vec<Uuid> =

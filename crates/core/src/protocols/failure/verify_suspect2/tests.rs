@@ -1,24 +1,24 @@
 //! Tests of probing, clearing and reporting suspects.
 
 use super::*;
-use crate::testing::solo::{Solo, id, pass_time, view};
+use crate::testing::test_stack::{TestStack, id, pass_time, view};
 use crate::types::capabilities;
 use crate::wire::{Decode, Encode};
 use crate::{FailureEvent, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-fn member() -> Solo {
+fn member() -> TestStack {
     let config = VerifySuspect2Config { timeout: Duration::from_millis(1500), num_msgs: 3 };
     let layer = Box::new(VerifySuspect2::new(config)) as Box<dyn Protocol>;
-    let mut s = Solo::new(1, [layer].into());
+    let mut s = TestStack::new(1, [layer].into());
     s.install(view(1, &[1, 2, 3, 4, 5]));
     s.above.lock().unwrap().clear();
     s.below.lock().unwrap().clear();
     s
 }
 
-fn suspect(s: &mut Solo, members: &[u64]) {
+fn suspect(s: &mut TestStack, members: &[u64]) {
     let why = Evidence::ConnectionClosed;
     let list = members.iter().map(|m| Suspicion { member: id(*m), by: id(5), why }).collect();
     s.event_up(Event::Failure(FailureEvent::Suspect(list)));
@@ -30,7 +30,7 @@ fn alive(m: u64) -> WireMessage {
         .with_header(ProtId::VERIFY_SUSPECT2, Header::Verify(header))
 }
 
-fn passed(s: &Solo) -> Vec<Vec<Uuid>> {
+fn passed(s: &TestStack) -> Vec<Vec<Uuid>> {
     let seen = s.above.lock().unwrap();
     seen.iter()
         .filter_map(|(_, e)| match e {
@@ -107,7 +107,7 @@ fn refused_connections_end_the_wait_early() {
 #[test]
 fn verify_suspect_uses_its_own_protocol_id() {
     let layer = Box::new(VerifySuspect2::new(VerifySuspectConfig::default()));
-    let mut s = Solo::new(1, [layer as Box<dyn Protocol>].into());
+    let mut s = TestStack::new(1, [layer as Box<dyn Protocol>].into());
     s.install(view(1, &[1, 2, 3]));
     suspect(&mut s, &[2]);
     let sent = s.sent();
@@ -179,30 +179,30 @@ fn local_pause_does_not_expire_verification() {
 }
 
 fn tagged(n: u64) -> Uuid {
-    capabilities::tagged(n << 32, n, capabilities::VERIFIES)
+    capabilities::tagged(n << 32, n, capabilities::INDIRECT_PROBES)
 }
 
 /// Returns members 1 to `n` in one view, all with the verification capability.
-fn group(n: u64) -> Vec<Solo> {
+fn group(n: u64) -> Vec<TestStack> {
     let ids: Vec<Uuid> = (1..=n).map(tagged).collect();
     let view = Arc::new(View::new(1, ids[0], ids));
     let start = |i| {
         let config = VerifySuspect2Config { timeout: Duration::from_millis(1500), num_msgs: 3 };
         let layers = [Box::new(VerifySuspect2::new(config)) as Box<dyn Protocol>].into();
-        let mut s = Solo::topped(i, tagged(i), layers);
+        let mut s = TestStack::without_top_probe(i, tagged(i), layers);
         s.install(Arc::clone(&view));
         s
     };
     (1..=n).map(start).collect()
 }
 
-fn accuse(group: &mut [Solo], m: u64) {
+fn accuse(group: &mut [TestStack], m: u64) {
     let s = Suspicion { member: tagged(m), by: tagged(1), why: Evidence::Silence(Duration::ZERO) };
     group[0].event_up(Event::Failure(FailureEvent::Suspect([s].into())));
 }
 
 /// Returns when the first member passed the suspicion up.
-fn verified_at(group: &mut [Solo]) -> Option<Time> {
+fn verified_at(group: &mut [TestStack]) -> Option<Time> {
     core::iter::from_fn(|| group[0].stack.poll_trace())
         .find_map(|(at, t)| matches!(t, Trace::Suspected { .. }).then_some(at))
 }
@@ -213,7 +213,7 @@ fn drop_link(from: u64, to: u64) -> impl Fn(Uuid, Uuid, &WireMessage) -> bool {
 }
 
 #[test]
-fn indirect_response_extends_timeout() {
+fn indirect_response_extends_verification_timeout() {
     for lost in [drop_link(2, 1), drop_link(1, 2)] {
         let mut g = group(4);
         accuse(&mut g, 2);
@@ -232,7 +232,7 @@ fn timeout_extensions_are_bounded() {
 }
 
 #[test]
-fn dead_suspect_gets_no_extension() {
+fn verification_timeout_is_not_extended_for_dead_suspect() {
     let mut g = group(4);
     accuse(&mut g, 2);
     pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == tagged(2));

@@ -74,7 +74,7 @@ fn empty_message_costs_floor_except_with_jgroups() {
     c.step();
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 100_000 - 128);
     assert_eq!(c.account(1, Pool::Multicast, 0).unconsumed, 128);
-    let java = [crate::testing::solo::id(1), crate::testing::solo::id(2)].into();
+    let java = [crate::testing::test_stack::id(1), crate::testing::test_stack::id(2)].into();
     let mut c = Cluster::of(java, &mfc(100_000, 0.1), &ufc(100_000, 0.1), 60_000);
     c.cast(0, 0, 0);
     c.cast(0, 5, 0);
@@ -96,7 +96,7 @@ fn exempt_messages_pass_without_credit() {
 }
 
 #[test]
-fn accounts_balance_at_quiescence_for_any_flags() {
+fn credit_accounts_balance_at_quiescence_for_any_flags() {
     for seed in 0..10 {
         let mut rng = Rng::new(seed);
         let mut c = cluster(3, 50_000, 0.4);
@@ -123,9 +123,9 @@ fn accounts_balance_at_quiescence_for_any_flags() {
         for pool in [Pool::Multicast, Pool::Unicast] {
             for s in 0..3 {
                 for r in 0..3 {
-                    let (out, inc) = (c.account(s, pool, r), c.account(r, pool, s));
-                    assert_eq!((out.waiting, inc.unconsumed), (0, 0));
-                    assert_eq!(out.balance + inc.ungranted, 50_000, "seed {seed} {s} to {r}");
+                    let (out, incoming) = (c.account(s, pool, r), c.account(r, pool, s));
+                    assert_eq!((out.waiting, incoming.unconsumed), (0, 0));
+                    assert_eq!(out.balance + incoming.ungranted, 50_000, "seed {seed} {s} to {r}");
                     assert!(out.balance >= 20_000);
                 }
             }
@@ -136,7 +136,7 @@ fn accounts_balance_at_quiescence_for_any_flags() {
 
 #[test]
 fn credit_messages_that_java_charges_are_counted_as_consumed() {
-    let java = [crate::testing::solo::id(1), crate::testing::solo::id(2)].into();
+    let java = [crate::testing::test_stack::id(1), crate::testing::test_stack::id(2)].into();
     let mut c = Cluster::of(java, &mfc(100_000, 0.4), &ufc(100, 0.4), 60_000);
     let me = c.id(0);
     for _ in 0..20 {
@@ -146,6 +146,6 @@ fn credit_messages_that_java_charges_are_counted_as_consumed() {
         c.members[0].arrive(2, grant);
     }
     c.step();
-    assert!(!granted(&c, 0, crate::testing::solo::id(2)).is_empty());
+    assert!(!granted(&c, 0, crate::testing::test_stack::id(2)).is_empty());
     assert_eq!(c.account(0, Pool::Unicast, 1).unconsumed, 0);
 }

@@ -73,7 +73,7 @@ fn first_request_is_sent_after_max_block_time() {
     }
     c.run(6 * SECOND);
     let b = c.id(1);
-    assert_eq!(asks(&c, b), [Time::ZERO + 5 * SECOND]);
+    assert_eq!(request_times(&c, b), [Time::ZERO + 5 * SECOND]);
 }
 
 #[test]
@@ -87,9 +87,9 @@ fn requests_repeat_until_each_blocker_grants() {
     c.run(6 * SECOND);
     c.resume(2);
     c.run(5 * SECOND);
-    assert_eq!(asks(&c, ids[1]), [], "its credit is not exhausted");
-    assert_eq!(asks(&c, ids[2]).len(), 1, "it has granted credit");
-    assert_eq!(asks(&c, ids[3]), [Time::ZERO + 5 * SECOND, Time::ZERO + 10 * SECOND]);
+    assert_eq!(request_times(&c, ids[1]), [], "its credit is not exhausted");
+    assert_eq!(request_times(&c, ids[2]).len(), 1, "it has granted credit");
+    assert_eq!(request_times(&c, ids[3]), [Time::ZERO + 5 * SECOND, Time::ZERO + 10 * SECOND]);
 }
 
 #[test]
@@ -193,8 +193,8 @@ fn granting_twice_is_visible_in_the_accounts() {
     c.step();
     c.unicast(0, 1, 1_000, 1);
     c.step();
-    let (out, inc) = (c.account(0, Pool::Unicast, 1), c.account(1, Pool::Unicast, 0));
-    assert_ne!(out.balance + inc.ungranted, 100_000);
+    let (out, incoming) = (c.account(0, Pool::Unicast, 1), c.account(1, Pool::Unicast, 0));
+    assert_ne!(out.balance + incoming.ungranted, 100_000);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn unneeded_overdraft_is_not_lost() {
     c.resume(1);
     c.run(20 * SECOND);
     for (s, r) in [(0, 1), (1, 0), (0, 0), (1, 1)] {
-        let (out, inc) = (c.account(s, Pool::Multicast, r), c.account(r, Pool::Multicast, s));
-        assert_eq!(out.balance + inc.ungranted, 100_000, "{s} to {r}");
+        let (out, incoming) = (c.account(s, Pool::Multicast, r), c.account(r, Pool::Multicast, s));
+        assert_eq!(out.balance + incoming.ungranted, 100_000, "{s} to {r}");
     }
 }

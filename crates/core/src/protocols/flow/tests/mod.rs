@@ -41,7 +41,7 @@ fn granted(c: &Cluster, i: usize, to: Uuid) -> Vec<u64> {
         .collect()
 }
 
-fn asks(c: &Cluster, of: Uuid) -> Vec<Time> {
+fn request_times(c: &Cluster, of: Uuid) -> Vec<Time> {
     c.times(0, |t| matches!(t, Trace::CreditAsked { of: m, .. } if *m == of))
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn view_without_the_blocker_releases_multicast() {
+fn multicast_unblocks_when_slow_receiver_leaves_the_view() {
     let mut c = cluster(3, 100_000, 0.1);
     c.consuming[2] = false;
     c.cast(0, 100_000, 1);

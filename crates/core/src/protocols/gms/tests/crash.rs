@@ -22,7 +22,7 @@ fn next_member_succeeds_crashed_coordinator() {
 }
 
 #[test]
-fn suspicions_in_one_turn_create_one_view() {
+fn simultaneous_suspicions_create_one_view() {
     for order in [[1, 2], [2, 1]] {
         let mut c = Cluster::formed(4);
         c.kill(1);
@@ -108,7 +108,7 @@ fn view_ack_of_suspect_is_not_awaited() {
 fn successor_responds_to_joiner_of_crashed_coordinator() {
     let mut c = Cluster::formed(2);
     c.world.lock().unwrap().push(found(2, true, true));
-    c.members.push(Solo::new(
+    c.members.push(TestStack::new(
         9,
         Vec::from([
             Box::new(Below::default()) as Box<dyn Protocol>,

@@ -1,6 +1,6 @@
 use super::*;
 use crate::protocols::gms::payload;
-use crate::testing::solo::view;
+use crate::testing::test_stack::view;
 use crate::types::attributes::ByteSize;
 
 fn to(m: u64, n: u8) -> wire::Message {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::protocols::gms::payload;
-use crate::testing::solo::view;
+use crate::testing::test_stack::view;
 use crate::wire::Flags;
 use crate::{Digest, MembershipEvent, StabilityEvent};
 
@@ -251,7 +251,7 @@ fn concurrent_joiners_form_one_group_without_merge() {
 }
 
 #[test]
-fn inactive_founder_is_skipped() {
+fn joiner_forms_group_if_lowest_joiner_does_not() {
     let mut c = Cluster::idle(0);
     *c.world.lock().unwrap() = Vec::from([found(1, false, false)]);
     c.add(2, GmsConfig::default());

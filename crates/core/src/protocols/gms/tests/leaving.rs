@@ -106,7 +106,8 @@ fn last_coordinator_confirms_pending_leaves() {
     let mut c = Cluster::formed(3);
     c.leave(2);
     c.leave(3);
-    // The requests arrive in the turn in which the coordinator starts its own leave.
+    // The requests arrive in the turn (one event-loop iteration) in which the coordinator starts
+    // its own leave.
     for m in [2, 3] {
         c.at(1).arrive(m, payload::leave_request(id(1), id(m)).wire);
     }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::protocols::gms::payload;
-use crate::testing::solo::view;
+use crate::testing::test_stack::view;
 use crate::wire::MergeId;
 
 /// Returns members 1 to `n`, split into `partition` and the rest, after both sides have installed

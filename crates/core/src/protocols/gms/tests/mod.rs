@@ -20,7 +20,7 @@ use crate::protocols::stable::{Stable, StableConfig};
 use crate::stack::event::{Event, Found, Purpose};
 use crate::stack::protocol::{Interests, Protocol, Spec};
 use crate::stack::query::Query;
-use crate::testing::solo::{Solo, exchange, id};
+use crate::testing::test_stack::{TestStack, exchange, id};
 use crate::wire::header::GmsKind;
 use crate::wire::{Header, ProtId, SeqnoPair};
 use crate::{
@@ -96,7 +96,7 @@ enum Layers {
 /// Members numbered from 1, on a network that can be partitioned.
 struct Cluster {
     layers: Layers,
-    members: Vec<Solo>,
+    members: Vec<TestStack>,
     world: World,
     /// The (sender, receiver) pairs between which all messages are lost.
     cut: BTreeSet<(Uuid, Uuid)>,
@@ -149,7 +149,7 @@ impl Cluster {
             layers.push(Box::new(Stable::new(StableConfig::default())));
         }
         layers.push(Box::new(Gms::new(config)));
-        self.members.push(Solo::new(m, layers));
+        self.members.push(TestStack::new(m, layers));
         self.settle();
     }
 
@@ -176,7 +176,7 @@ impl Cluster {
         c
     }
 
-    fn at(&mut self, m: u64) -> &mut Solo {
+    fn at(&mut self, m: u64) -> &mut TestStack {
         self.members.iter_mut().find(|s| s.stack.local() == id(m)).unwrap()
     }
 

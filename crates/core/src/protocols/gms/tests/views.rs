@@ -1,7 +1,7 @@
 use super::*;
 use crate::MembershipEvent;
 use crate::protocols::gms::payload;
-use crate::testing::solo::view;
+use crate::testing::test_stack::view;
 
 #[test]
 fn later_views_are_sent_as_deltas() {
@@ -240,8 +240,8 @@ fn missing_earlier_ack_delays_at_most_one_round() {
 fn inquiries(c: &mut Cluster, m: u64, within: Duration) -> Vec<Uuid> {
     c.at(m).run(within);
     let sent = c.at(m).sent();
-    let asks = |s: &&wire::Message| kind(s) == Some(GmsKind::GetCurrentView);
-    sent.iter().filter(asks).filter_map(|s| s.dest.as_ref()?.uuid()).collect()
+    let is_view_request = |s: &&wire::Message| kind(s) == Some(GmsKind::GetCurrentView);
+    sent.iter().filter(is_view_request).filter_map(|s| s.dest.as_ref()?.uuid()).collect()
 }
 
 #[test]

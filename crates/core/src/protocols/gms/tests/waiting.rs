@@ -1,4 +1,5 @@
-//! Tests of pending views. The tests signal the end of tail repair in place of reliable multicast.
+//! Tests of pending views. The tests signal the end of tail repair (agreement on the last
+//! multicasts of departed members) in place of reliable multicast.
 
 use super::*;
 use crate::protocols::gms::payload;
@@ -17,7 +18,7 @@ fn view(n: u64, creator: u64, members: &[u64]) -> View {
 
 /// A member whose views wait for tail repair.
 struct Harness {
-    node: Solo,
+    node: TestStack,
     /// The number of messages that every member has sent.
     sent: Arc<Mutex<i64>>,
 }
@@ -31,7 +32,7 @@ impl Harness {
         let sent = Arc::clone(&below.sent);
         let layers: [Box<dyn Protocol>; 2] =
             [Box::new(below), Box::new(Gms::new(GmsConfig::default()))];
-        Harness { node: Solo::topped(n, survivor(n), layers.into()), sent }
+        Harness { node: TestStack::without_top_probe(n, survivor(n), layers.into()), sent }
     }
 
     /// Returns member 1, the coordinator of {1, 2, 3, 4}.

@@ -26,7 +26,7 @@ const ANNOUNCEMENTS: u32 = 3;
 
 /// The send window and its announcement state.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(super) struct SendState {
     pub(super) window: Window,
     last_sent: Time,
     /// The moving average of the time between multicasts. A steady sender needs no announcements.
@@ -51,7 +51,7 @@ enum Announcing {
     Confirming(BTreeSet<Uuid>),
 }
 
-impl Default for Own {
+impl Default for SendState {
     fn default() -> Self {
         Self {
             window: Window::for_sending(),
@@ -64,7 +64,7 @@ impl Default for Own {
     }
 }
 
-impl Own {
+impl SendState {
     /// Records that `member` has confirmed delivery up to `last`.
     pub(super) fn confirmed(&mut self, member: Uuid, last: i64) {
         if let Announcing::Confirming(confirmed) = &mut self.announcing
@@ -74,7 +74,8 @@ impl Own {
         }
     }
 
-    /// Records a sent multicast. `m` is `None` for a message run.
+    /// Records a sent multicast. `m` is `None` for a message run (consecutive multicasts processed
+    /// as a unit).
     pub(super) fn sent(&mut self, m: Option<&Message>, s: &MulticastSettings, cx: &mut Cx<'_>) {
         if m.is_none_or(|m| m.headers.get(ProtId::GMS).is_none()) {
             self.to_confirm = self.window.received();

@@ -7,7 +7,7 @@
 use super::super::syncs::Arrivals;
 use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
-use crate::protocols::sequencer::void_if_relieved;
+use crate::protocols::sequencer::void_if_sequencer_replaced;
 use crate::wire::SeqnoPair;
 use crate::{
     AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, StabilityEvent,
@@ -23,7 +23,7 @@ impl ReliableMulticast {
             Event::Flush(FlushEvent::Freeze { view, synchronous }) => {
                 self.freeze(view, *synchronous, cx)
             }
-            Event::Flush(FlushEvent::Thaw) => self.thaw(cx),
+            Event::Flush(FlushEvent::Thaw) => self.release_held_multicasts(cx),
             Event::Ack(AckEvent::Confirm(None)) => self.ask_to_confirm(cx),
             Event::Flush(FlushEvent::ViewOvertaken) => self.repair.expedite(cx.now),
             Event::Membership(MembershipEvent::BecomeServer) => self.become_server(cx),
@@ -124,7 +124,7 @@ impl ReliableMulticast {
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
         self.repair.void_held_back(cx);
         if let Some(acks) = &mut self.acks {
-            acks.backlog.queued_mut(None).for_each(|msg| void_if_relieved(msg, cx));
+            acks.backlog.queued_mut(None).for_each(|msg| void_if_sequencer_replaced(msg, cx));
         }
         self.restore_windows(&v.members, cx);
         self.add_members(v, cx);
@@ -156,7 +156,7 @@ impl ReliableMulticast {
             return acks.backlog.prepend(None, fragments, cx);
         }
         for mut fragment in fragments {
-            self.number(&mut fragment, cx);
+            self.assign_seqno(&mut fragment, cx);
             cx.send_down(fragment);
         }
     }
@@ -194,7 +194,7 @@ impl ReliableMulticast {
             if m == local {
                 let low = window.low();
                 self.resent.forget_upto(low);
-                self.cover(low, cx);
+                self.complete_syncs_upto(low, cx);
                 continue;
             }
             if let Some(before) = self.stable_received.insert(m, pair.received) {

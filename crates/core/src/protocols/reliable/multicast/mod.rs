@@ -43,7 +43,7 @@ use crate::{
 use acks::Acks;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use announce::{ANNOUNCE, Own};
+use announce::{ANNOUNCE, SendState};
 use config::Purging;
 use early::{Early, NonMembers};
 use leave_ack::LeaveAck;
@@ -54,7 +54,7 @@ use responder::Resent;
 #[derive(Debug)]
 pub struct ReliableMulticast {
     settings: MulticastSettings,
-    own: Own,
+    own: SendState,
     /// This member's unacknowledged synchronous sends.
     syncs: OwnSyncs,
     unfinished: Unfinished,
@@ -129,7 +129,7 @@ impl ReliableMulticast {
                 Purging::ByStability { .. } => None,
                 Purging::ByAcknowledgement(capacity) => Some(Acks::new(capacity)),
             },
-            own: Own::default(),
+            own: SendState::default(),
             syncs: OwnSyncs::default(),
             unfinished: Unfinished::default(),
             senders: BTreeMap::new(),
@@ -159,7 +159,7 @@ impl ReliableMulticast {
     }
 
     /// Assigns the next sequence number to a multicast and retains a copy.
-    fn number(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
+    fn assign_seqno(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
         let id = self.settings.id;
         self.unfinished.note(msg, cx.local());
         let seqno = self.own.window.append(&mut msg.wire, |n, m| {
@@ -269,7 +269,7 @@ impl Protocol for ReliableMulticast {
         if self.admit(msg, cx) == Flow::Stop || self.repair.holds_back(msg, cx) {
             return Flow::Stop;
         }
-        self.number(msg, cx);
+        self.assign_seqno(msg, cx);
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
             self.purge_own(cx);
         }
@@ -291,7 +291,7 @@ impl Protocol for ReliableMulticast {
     }
 
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.number_run(run, cx)
+        self.assign_run_seqnos(run, cx)
     }
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
@@ -345,7 +345,7 @@ impl Protocol for ReliableMulticast {
                 self.merged_at.get(of).copied().and_then(|value| reply.send(value))
             }
             Query::FormerMembers(reply) => reply.send(self.non_members.former().collect()),
-            Query::MulticastsBlocked(reply) => reply.send(self.repair.is_gate_closed()),
+            Query::MulticastsBlocked(reply) => reply.send(self.repair.are_multicasts_held()),
             Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
             Query::Queued(filter, reply) if filter.dest.is_none() => {
                 let backlogged = self.acks.iter().flat_map(Acks::queued);

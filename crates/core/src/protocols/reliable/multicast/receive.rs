@@ -30,15 +30,15 @@ impl ReliableMulticast {
         let mut awaited = false;
         // During a synchronous view change, the messages to deliver before the view are not known
         // yet.
-        let gate_closed = self.repair.is_gate_closed();
+        let multicasts_held = self.repair.are_multicasts_held();
         #[cfg(feature = "mutants")]
-        let gate_closed =
-            gate_closed && !cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView);
+        let multicasts_held =
+            multicasts_held && !cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView);
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::Msg(n)) => {
                 let mark = syncs::mark(m);
-                let taken = match gate_closed {
+                let taken = match multicasts_held {
                     true => window.hold_arrival(*n, m, cx.now, arena),
                     false => window.accept(*n, m, cx.now, arena),
                 };
@@ -71,7 +71,7 @@ impl ReliableMulticast {
             }
         });
         let mut released = Batch::new(src, true, false);
-        while let Some(m) = if gate_closed { None } else { window.release() } {
+        while let Some(m) = if multicasts_held { None } else { window.release() } {
             *received += 1;
             let to = if batch.oob { &mut released } else { &mut *batch };
             to.push(m.into());
@@ -89,7 +89,7 @@ impl ReliableMulticast {
         self.schedule.watch(&sender.window.gaps, cx);
         self.count_and_acknowledge(src, [batch, &mut released], cx);
         cx.deliver_up(released);
-        if gate_closed {
+        if multicasts_held {
             self.complete(cx);
         }
     }

@@ -1,4 +1,4 @@
-//! The fast path for message runs.
+//! The fast path for message runs (consecutive multicasts processed as a unit).
 //!
 //! It applies when only the sequence numbers need processing: the run is next in order and its
 //! sender's window has no gaps. Any other run is split into single messages.
@@ -8,8 +8,8 @@ use crate::{Cx, MessageRun, RunFlow, Trace};
 
 impl ReliableMulticast {
     /// Assigns sequence numbers to an outgoing run and retains its messages.
-    pub(super) fn number_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        if self.acks.is_some() || self.repair.is_gate_closed() {
+    pub(super) fn assign_run_seqnos(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        if self.acks.is_some() || self.repair.are_multicasts_held() {
             return RunFlow::Split;
         }
         let id = self.settings.id;
@@ -40,7 +40,7 @@ impl ReliableMulticast {
             return RunFlow::Split;
         }
         match self.senders.get_mut(&run.src) {
-            Some(sender) if !self.repair.is_gate_closed() && sender.window.expects(first) => {
+            Some(sender) if !self.repair.are_multicasts_held() && sender.window.expects(first) => {
                 sender.window.take_run(id, first, run, &mut self.arena);
                 self.counters.received += run.len() as u64;
                 if sender.window.evicted() > 0 && !sender.evicting {

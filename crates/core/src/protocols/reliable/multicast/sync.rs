@@ -14,8 +14,8 @@ impl ReliableMulticast {
     /// detect and request the rest. Messages that all members have delivered are already purged and
     /// are skipped.
     pub(super) fn repeat(&mut self, id: i16, to: &[Uuid], cx: &mut Cx<'_>) {
-        let Some(numbers) = self.syncs.numbers(id) else { return };
-        let mut list = Vec::from([numbers.first, numbers.last]);
+        let Some(seqnos) = self.syncs.seqnos(id) else { return };
+        let mut list = Vec::from([seqnos.first, seqnos.last]);
         list.dedup();
         let local = cx.local();
         for member in to.iter().filter(|m| self.senders.contains_key(m)) {
@@ -37,7 +37,7 @@ impl ReliableMulticast {
     }
 
     /// Notifies RSVP of the synchronous sends up to `seqno`, which all members have delivered.
-    pub(super) fn cover(&mut self, seqno: i64, cx: &mut Cx<'_>) {
+    pub(super) fn complete_syncs_upto(&mut self, seqno: i64, cx: &mut Cx<'_>) {
         for id in self.syncs.covered(seqno) {
             cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: None });
         }

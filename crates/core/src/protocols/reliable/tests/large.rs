@@ -8,7 +8,7 @@ use crate::protocols::reliable::{
 };
 use crate::protocols::rsvp::{Rsvp, RsvpConfig};
 use crate::stack::query::WindowGauge;
-use crate::testing::solo::{Solo, id, pass_time, view};
+use crate::testing::test_stack::{TestStack, id, pass_time, view};
 use crate::types::attributes::ByteSize;
 use crate::types::send;
 use crate::wire::{Body, Message};
@@ -23,11 +23,11 @@ const CAPACITY: u32 = 8;
 const FRAGMENT: usize = 100;
 const SECOND: Duration = Duration::from_secs(1);
 
-fn group() -> Vec<Solo> {
+fn group() -> Vec<TestStack> {
     let member = |me| {
         let nakack = Nakack4Config { capacity: CAPACITY, ..Nakack4Config::default() };
         let frag = Frag2Config { frag_size: ByteSize(FRAGMENT as u64) };
-        let mut s = Solo::topped(
+        let mut s = TestStack::without_top_probe(
             me,
             id(me),
             [
@@ -46,7 +46,7 @@ fn group() -> Vec<Solo> {
     [member(1), member(2)].into()
 }
 
-fn send(s: &mut Solo, op: u64, fragments: usize, try_only: bool) {
+fn send(s: &mut TestStack, op: u64, fragments: usize, try_only: bool) {
     let message = Message::multicast(Body::bytes(alloc::vec![op as u8; fragments * FRAGMENT]));
     let send =
         send::SendRequest { op: Some(OpId(op)), message, try_only, deadline: None, sync: None };
@@ -62,7 +62,7 @@ struct Events {
     resolved: Vec<(OpId, OpResult)>,
 }
 
-fn drain_events(s: &mut Solo) -> Events {
+fn drain_events(s: &mut TestStack) -> Events {
     let mut all = Events::default();
     for ev in s.app_events() {
         match ev {
@@ -77,11 +77,11 @@ fn drain_events(s: &mut Solo) -> Events {
     all
 }
 
-fn consume(s: &mut Solo, receipts: Vec<Consumed>) {
+fn consume(s: &mut TestStack, receipts: Vec<Consumed>) {
     s.stack.submit(s.now, Command::Consumed(receipts));
 }
 
-fn own_window(s: &Solo) -> WindowGauge {
+fn own_window(s: &TestStack) -> WindowGauge {
     let lists = s.stack.ask_all(|reply| Query::Windows(reply));
     let mut gauges = lists.into_iter().flatten();
     gauges.find(|g| g.peer == s.stack.local()).expect("there is a window")

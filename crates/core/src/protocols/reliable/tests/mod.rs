@@ -10,7 +10,7 @@ use super::*;
 use crate::protocols::faults::{Discard, DiscardConfig};
 use crate::protocols::stable::{Stable, StableConfig};
 use crate::stack::query::{WindowGauge, WindowKind};
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::test_stack::{TestStack, id, view};
 use crate::wire::{Body, Flags, Hints};
 use crate::{
     AppEvent, Command, Consumed, Duration, Event, MembershipEvent, MessageBatch, Protocol, Query,
@@ -39,7 +39,7 @@ const LOSSLESS: Network =
     Network { loss: 0.0, duplication: 0.0, max_delay: Duration::from_millis(2) };
 
 struct World {
-    members: Vec<Solo>,
+    members: Vec<TestStack>,
     in_flight: BTreeMap<(Time, u64), (u64, usize, wire::Message)>,
     transmitted: u64,
     rng: Rng,
@@ -88,7 +88,7 @@ impl World {
     fn over(seed: u64, others_keep: bool, layers: impl Fn() -> Layers) -> Self {
         let v = view(1, &MEMBERS);
         let member = |me: &u64| {
-            let mut s = Solo::new(*me, layers().into());
+            let mut s = TestStack::new(*me, layers().into());
             s.install(v.clone());
             s.event_down(Event::Membership(MembershipEvent::BecomeServer));
             s

@@ -100,7 +100,7 @@ impl ReliableUnicast {
     }
 
     /// Sends the queued messages to `peer` that fit into its window.
-    pub(super) fn pump(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn send_queued(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         // Messages to this member are counted only when they loop back, so track them here until
         // then.
         let mut looping = (0, 0);
@@ -116,7 +116,7 @@ impl ReliableUnicast {
                 looping.0 += 1;
                 looping.1 += msg.length() as u64;
             } else {
-                self.number(peer, &mut msg, cx);
+                self.assign_seqno(peer, &mut msg, cx);
             }
             cx.send_down(msg);
         }
@@ -182,7 +182,7 @@ impl ReliableUnicast {
         let Some(bounds) = &mut self.bounds else { return };
         if receipts.from == cx.local() {
             bounds.own.consumed(receipts);
-            self.pump(receipts.from, cx);
+            self.send_queued(receipts.from, cx);
         } else if let Some(conn) = self.receives.get_mut(&receipts.from) {
             conn.intake.consumed(receipts);
             self.acknowledge_if_due(receipts.from, cx);
@@ -215,13 +215,13 @@ impl ReliableUnicast {
                 for m in self.receives.keys().copied().collect::<Vec<_>>() {
                     self.acknowledge_if_due(m, cx);
                 }
-                self.pump(cx.local(), cx);
+                self.send_queued(cx.local(), cx);
             }
             Event::Flow(FlowEvent::Withdraw { op, cause }) => {
                 bounds.backlog.withdraw(*op, *cause, blockers, cx);
                 // The next queued message may be small enough to fit.
                 for m in cx.group().members().to_vec() {
-                    self.pump(m, cx);
+                    self.send_queued(m, cx);
                 }
             }
             _ => {}

@@ -35,14 +35,14 @@ struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offered {
     /// The message is buffered, or already was. The caller must request the first message.
-    Ask,
+    RequestFirst,
     /// The message is buffered, and the first message was requested recently.
     Wait,
     /// The buffer is full.
     Full,
     /// The buffer is full. The caller must request the first message again, because only its
     /// arrival frees the buffer.
-    FullAndAsk,
+    FullAndRequestFirst,
 }
 
 impl EarlyMessages {
@@ -76,14 +76,14 @@ impl EarlyMessages {
             w.bytes += bytes;
             w.messages.push((seqno, core::mem::take(m)));
         }
-        let asks = w.requested_at.is_none_or(|at| now.since(at) >= pause);
-        if asks {
+        let request_due = w.requested_at.is_none_or(|at| now.since(at) >= pause);
+        if request_due {
             w.requested_at = Some(now);
         }
-        match (full, asks) {
-            (false, true) => Offered::Ask,
+        match (full, request_due) {
+            (false, true) => Offered::RequestFirst,
             (false, false) => Offered::Wait,
-            (true, true) => Offered::FullAndAsk,
+            (true, true) => Offered::FullAndRequestFirst,
             (true, false) => Offered::Full,
         }
     }
@@ -123,12 +123,12 @@ mod tests {
             let mut m = Message::from(crate::wire::Message::default());
             early_messages.offer(Uuid::new(1, 1), 1, n, &mut m, now, pause)
         };
-        assert_eq!(offer(2, Time::ZERO), Offered::Ask);
+        assert_eq!(offer(2, Time::ZERO), Offered::RequestFirst);
         for n in 3..=257 {
             assert_eq!(offer(n, Time::ZERO), Offered::Wait);
         }
         assert_eq!(offer(258, Time::ZERO), Offered::Full);
-        assert_eq!(offer(258, Time::ZERO + pause), Offered::FullAndAsk);
+        assert_eq!(offer(258, Time::ZERO + pause), Offered::FullAndRequestFirst);
         assert_eq!(offer(259, Time::ZERO + pause), Offered::Full);
     }
 }

@@ -278,7 +278,7 @@ impl Protocol for ReliableUnicast {
             return Flow::Stop;
         }
         if peer != cx.local() {
-            self.number(peer, msg, cx);
+            self.assign_seqno(peer, msg, cx);
         }
         Flow::Pass
     }

@@ -301,10 +301,10 @@ impl ReliableUnicast {
         let pause = self.settings.sync_min_interval;
         self.arena.detach(m);
         let offered = self.early_messages.offer(peer, conn_id, seqno, m, cx.now, pause);
-        if matches!(offered, Offered::Full | Offered::FullAndAsk) {
+        if matches!(offered, Offered::Full | Offered::FullAndRequestFirst) {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
         }
-        if matches!(offered, Offered::Ask | Offered::FullAndAsk) {
+        if matches!(offered, Offered::RequestFirst | Offered::FullAndRequestFirst) {
             self.request_first(peer, cx);
         }
         self.reap_later(cx);

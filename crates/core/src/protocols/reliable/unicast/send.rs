@@ -122,18 +122,18 @@ impl ReliableUnicast {
         for (peer, fragments) in repeated {
             if let Some(bounds) = &mut self.bounds {
                 bounds.backlog.prepend(Some(peer), fragments, cx);
-                self.pump(peer, cx);
+                self.send_queued(peer, cx);
                 continue;
             }
             for mut fragment in fragments {
-                self.number(peer, &mut fragment, cx);
+                self.assign_seqno(peer, &mut fragment, cx);
                 cx.send_down(fragment);
             }
         }
     }
 
     /// Assigns the next sequence number to a message to `peer` and retains a copy.
-    pub(super) fn number(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) {
+    pub(super) fn assign_seqno(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) {
         let (id, next_conn_id) = (self.settings.id, &mut self.next_conn_id);
         let conn = self.sends.entry(peer).or_insert_with(|| {
             let conn_id = *next_conn_id;
@@ -193,7 +193,7 @@ impl ReliableUnicast {
             for id in conn.syncs.covered(seqno) {
                 cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: Some(peer) });
             }
-            self.pump(peer, cx);
+            self.send_queued(peer, cx);
         }
     }
 

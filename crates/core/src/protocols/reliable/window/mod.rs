@@ -193,12 +193,12 @@ impl Window {
         seqno
     }
 
-    /// Appends an outgoing message run whose sequence numbers go into the header of protocol `id`.
-    /// Returns the first sequence number.
+    /// Appends an outgoing message run (consecutive multicasts processed as a unit) whose sequence
+    /// numbers go into the header of protocol `id`. Returns the first sequence number.
     pub(crate) fn append_run(&mut self, id: ProtId, run: &MessageRun) -> i64 {
         let wrapped = run.order == Order::Wrapped;
         let first = self.received.wrapping_add(1);
-        let plain = self.pattern.takes(None, id);
+        let plain = self.pattern.matches_or_init(None, id);
         for payload in &run.payloads {
             self.received = self.received.wrapping_add(1);
             let kept = match plain {
@@ -230,7 +230,7 @@ impl Window {
     ) {
         let src = Some(wire::Address::Uuid(run.src));
         let wrapped = run.order == Order::Wrapped;
-        let plain = self.pattern.takes(src.as_ref(), id);
+        let plain = self.pattern.matches_or_init(src.as_ref(), id);
         let mut seqno = first;
         for payload in arena.detach_run(&run.payloads) {
             let kept = match plain {
@@ -495,7 +495,8 @@ impl Window {
         WindowGauge { peer, kind, low, delivered, received, known, bytes, messages }
     }
 
-    /// Returns the tail repair report for this window, whose sender is `of`.
+    /// Returns the tail repair report for this window, whose sender is `of`. Tail repair is the
+    /// agreement on the last multicasts of a departed member.
     pub(crate) fn holding(&self, of: Uuid, cut: Option<Cut>) -> Holding {
         let (mut missing, mut ahead) = (Ranges::default(), Ranges::default());
         let mut received = self.delivered;

@@ -17,30 +17,30 @@ fn message(seqno: i64, oob: bool) -> Message {
     Wire::multicast(body).with_flags(flags).into()
 }
 
-fn number(m: &Wire) -> i64 {
+fn seqno_of(m: &Wire) -> i64 {
     let bytes = m.body.as_bytes().expect("test messages have a byte payload");
     i64::from_be_bytes(bytes[..].try_into().expect("the payload is eight bytes"))
 }
 
 /// Offers a message to the window and returns the sequence numbers delivered as a result.
-fn give(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
+fn offer_message(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
     let mut m = message(seqno, oob);
     let mut out = Vec::new();
     if w.accept(seqno, &mut m, Time::ZERO, &mut PayloadArena::default()) == Acceptance::Deliver {
-        out.push(number(&m.wire));
+        out.push(seqno_of(&m.wire));
     }
     while let Some(m) = w.release() {
-        out.push(number(&m));
+        out.push(seqno_of(&m));
     }
     out
 }
 
-/// Like [`give`], for `n` messages starting at `first`. Uses a message run if the window accepts
-/// one.
-fn give_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
+/// Like [`offer_message`], for `n` messages starting at `first`. Uses a message run (consecutive
+/// multicasts processed as a unit) if the window accepts one.
+fn offer_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     let numbers = (0..n).map(|i| first.wrapping_add(i));
     if oob || n < 2 || !w.expects(first) {
-        return numbers.flat_map(|n| give(w, n, oob)).collect();
+        return numbers.flat_map(|n| offer_message(w, n, oob)).collect();
     }
     let payloads: Vec<Bytes> = numbers.clone().map(|n| n.to_be_bytes().to_vec().into()).collect();
     w.take_run(
@@ -51,7 +51,7 @@ fn give_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     );
     for n in numbers.clone() {
         let kept = w.get(n).expect("delivered messages are retained");
-        assert_eq!((number(&kept), kept.src), (n, Some(FROM.into())));
+        assert_eq!((seqno_of(&kept), kept.src), (n, Some(FROM.into())));
     }
     numbers.collect()
 }
@@ -66,7 +66,7 @@ struct Model {
 }
 
 impl Model {
-    fn give(&mut self, at: i64, oob: bool) -> Vec<i64> {
+    fn offer_message(&mut self, at: i64, oob: bool) -> Vec<i64> {
         if at <= self.delivered || self.stored.contains_key(&at) {
             return Vec::new();
         }
@@ -111,11 +111,12 @@ fn window_matches_model_from_any_start() {
             let at = model.delivered + rng.below(40) as i64 - 5;
             let oob = rng.chance(0.2);
             let n = if oob { 1 } else { 1 + rng.below(4) as i64 };
-            let real: Vec<i64> = give_run(&mut w, start.wrapping_add(at), n, oob)
+            let real: Vec<i64> = offer_run(&mut w, start.wrapping_add(at), n, oob)
                 .iter()
                 .map(|n| n.wrapping_sub(*start))
                 .collect();
-            let expected: Vec<i64> = (at..at + n).flat_map(|at| model.give(at, oob)).collect();
+            let expected: Vec<i64> =
+                (at..at + n).flat_map(|at| model.offer_message(at, oob)).collect();
             assert_eq!(real, expected, "round {round}, {n} numbers from {at}");
             if rng.chance(0.1) {
                 let upto = model.low + rng.below(30) as i64;
@@ -146,7 +147,7 @@ fn sent_run_is_delivered_once_and_in_order() {
         2
     );
     assert_eq!((w.received(), w.delivered(), w.messages()), (4, 0, 4));
-    assert!((2..=4).all(|n| number(&w.get(n).expect("the message is stored")) == n));
+    assert!((2..=4).all(|n| seqno_of(&w.get(n).expect("the message is stored")) == n));
     assert!(!w.mark_run_delivered(2, 4), "message 1 must be delivered first");
     assert!(w.mark_delivered(1));
     assert!(!w.mark_run_delivered(2, 5), "message 5 was never sent");
@@ -160,10 +161,10 @@ fn sent_run_is_delivered_once_and_in_order() {
 fn a_drained_window_holds_no_bytes() {
     let mut w = Window::new(0, KEPT);
     for n in [2, 3, 1, 5] {
-        give(&mut w, n, false);
+        offer_message(&mut w, n, false);
     }
     assert_eq!((w.messages(), w.bytes()), (4, 32));
-    give(&mut w, 4, true);
+    offer_message(&mut w, 4, true);
     assert_eq!(w.purge(99), Some(5), "capped at the delivered mark");
     assert_eq!((w.messages(), w.bytes()), (0, 0));
     assert!(w.slots.is_empty());
@@ -224,7 +225,7 @@ fn only_large_runs_share_their_receive_buffer() {
 fn oldest_delivered_messages_are_evicted_at_the_limit() {
     let mut w = Window::new(0, Limits { held: u64::MAX, kept: Some(10 * LEAST_COST) });
     for n in 1..=25 {
-        give(&mut w, n, false);
+        offer_message(&mut w, n, false);
     }
     assert_eq!((w.messages(), w.evicted(), w.low()), (10, 15, 15));
     assert!(w.get(15).is_none() && w.get(16).is_some());
@@ -236,8 +237,8 @@ fn announcement_opens_a_gap_up_to_its_seqno() {
     w.note_highest(6, Time::ZERO);
     w.note_highest(5, Time::ZERO);
     assert_eq!((w.gaps.count(), w.received(), w.known()), (2, 4, 6));
-    give(&mut w, 6, false);
-    give(&mut w, 5, false);
+    offer_message(&mut w, 6, false);
+    offer_message(&mut w, 5, false);
     assert!(w.gaps.is_empty());
     w.note_highest(i64::MAX, Time::ZERO);
     assert_eq!(w.known(), 6 + MAX_AHEAD, "a bogus announcement is capped");
@@ -259,11 +260,11 @@ fn ack_purges_only_sent_messages() {
 fn replacement_window_keeps_out_of_order_deliveries() {
     let limits = Limits { held: u64::MAX, kept: Some(u64::MAX) };
     let mut old = Window::new(0, limits);
-    give(&mut old, 5, true);
-    give(&mut old, 6, false);
+    offer_message(&mut old, 5, true);
+    offer_message(&mut old, 6, false);
     let mut new = Window::new(4, limits);
     new.take_over(old, Time::ZERO);
     assert_eq!((new.delivered(), new.known()), (5, 6));
-    assert!(give(&mut new, 5, true).is_empty());
-    assert_eq!(give(&mut new, 6, false), [6]);
+    assert!(offer_message(&mut new, 5, true).is_empty());
+    assert_eq!(offer_message(&mut new, 6, false), [6]);
 }

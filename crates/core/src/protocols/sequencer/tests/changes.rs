@@ -100,7 +100,7 @@ fn held_message_is_delivered_after_the_view() {
 
 #[test]
 fn sequencer_replaced_by_merge_stops_ordering() {
-    let mut g: Vec<Solo> = (1..=4).map(|i| member(i, tagged(i))).collect();
+    let mut g: Vec<TestStack> = (1..=4).map(|i| member(i, tagged(i))).collect();
     let (left, right) = (view(1, &[1, 2]), view(1, &[3, 4]));
     for (i, m) in g.iter_mut().enumerate() {
         m.install(Arc::clone(if i < 2 { &left } else { &right }));
@@ -132,7 +132,7 @@ fn sequencer_replaced_by_merge_stops_ordering() {
 }
 
 #[test]
-fn reunited_member_forwards_again_to_same_sequencer() {
+fn pending_messages_are_resent_to_same_sequencer_after_merge() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
     // 1 has excluded 2 by the time the forward arrives.
@@ -169,10 +169,10 @@ fn self_ordered_message_is_not_redelivered_to_author() {
 #[test]
 fn without_forward_table_only_in_flight_messages_are_lost() {
     let config = SequencerConfig { flush_forward_table: false, ..SequencerConfig::default() };
-    let probe = crate::testing::solo::Probe(Arc::default());
+    let probe = crate::testing::test_stack::Probe(Arc::default());
     let layers: Vec<Box<dyn Protocol>> =
         [Box::new(Sequencer::new(config)) as Box<dyn Protocol>, Box::new(probe)].into();
-    let mut m = Solo::topped(2, tagged(2), layers);
+    let mut m = TestStack::without_top_probe(2, tagged(2), layers);
     m.install(view(1, &[1, 2]));
     cast(&mut m, "lost");
     m.install(view(2, &[2]));
@@ -199,7 +199,7 @@ fn repeated_sequencer_changes_deliver_exactly_once() {
 }
 
 #[test]
-fn a_message_counts_as_unsent_until_it_has_come_back() {
+fn message_counts_as_unsent_until_it_is_ordered() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
     assert!(g[1].ask(|reply| Query::Unsent(reply)).is_some());

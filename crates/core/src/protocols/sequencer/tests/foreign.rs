@@ -1,11 +1,11 @@
 //! Tests with JGroups members, which drop forwards that arrive before their view.
 
 use super::*;
-use crate::testing::solo::{id, view as foreign_view};
+use crate::testing::test_stack::{id, view as foreign_view};
 use core::time::Duration;
 
 /// Feeds `m` the multicast with which JGroups member 1 orders `forward`.
-fn comes_back(m: &mut Solo, forward: &Wire, acknowledged: bool) {
+fn comes_back(m: &mut TestStack, forward: &Wire, acknowledged: bool) {
     let (_, seqno, _) = header(forward);
     let h = Sequencer::header(SequencerKind::WrappedBcast, seqno, acknowledged);
     let ordered = Wire::multicast(forward.body.clone()).with_header(ProtId::SEQUENCER, h);

@@ -8,21 +8,25 @@ mod order;
 
 use super::*;
 use crate::testing::cluster::tagged;
-use crate::testing::solo::{Solo, exchange};
+use crate::testing::test_stack::{TestStack, exchange};
 use crate::wire::{Body, Message as Wire};
 use alloc::boxed::Box;
 use alloc::string::String;
 
 /// Creates a member whose only protocol is SEQUENCER.
-fn member(n: u64, local: Uuid) -> Solo {
+fn member(n: u64, local: Uuid) -> TestStack {
     let sequencer = Sequencer::new(SequencerConfig::default());
-    let probe = crate::testing::solo::Probe(Arc::default());
-    Solo::topped(n, local, [Box::new(sequencer) as Box<dyn Protocol>, Box::new(probe)].into())
+    let probe = crate::testing::test_stack::Probe(Arc::default());
+    TestStack::without_top_probe(
+        n,
+        local,
+        [Box::new(sequencer) as Box<dyn Protocol>, Box::new(probe)].into(),
+    )
 }
 
 /// Creates rgroups members 1 to `n` in one view.
-fn group(n: u64) -> Vec<Solo> {
-    let mut all: Vec<Solo> = (1..=n).map(|i| member(i, tagged(i))).collect();
+fn group(n: u64) -> Vec<TestStack> {
+    let mut all: Vec<TestStack> = (1..=n).map(|i| member(i, tagged(i))).collect();
     let members: Vec<u64> = (1..=n).collect();
     for m in &mut all {
         m.install(view(1, &members));
@@ -35,17 +39,17 @@ fn view(n: u64, members: &[u64]) -> Arc<View> {
     Arc::new(View::new(n, m[0], m))
 }
 
-fn cast(m: &mut Solo, text: &'static str) {
+fn cast(m: &mut TestStack, text: &'static str) {
     m.send(Wire::multicast(Body::bytes(text.as_bytes())), None);
 }
 
 /// Returns the sender and text of the messages delivered since the last call.
-fn delivered(m: &mut Solo) -> Vec<(u64, String)> {
+fn delivered(m: &mut TestStack) -> Vec<(u64, String)> {
     let text = |b: bytes::Bytes| String::from_utf8_lossy(&b).into_owned();
     m.delivered().into_iter().map(|(from, b)| (from.msb >> 32 & 0xffff, text(b))).collect()
 }
 
-fn texts(m: &mut Solo) -> Vec<String> {
+fn texts(m: &mut TestStack) -> Vec<String> {
     delivered(m).into_iter().map(|(_, t)| t).collect()
 }
 
@@ -56,7 +60,7 @@ fn header(m: &Wire) -> (SequencerKind, i64, bool) {
     }
 }
 
-fn gauge(m: &Solo, name: &str) -> u64 {
+fn gauge(m: &TestStack, name: &str) -> u64 {
     let mut found = None;
     m.stack.inspect(&mut |layer, n, value| {
         if layer == "SEQUENCER" && n == name {

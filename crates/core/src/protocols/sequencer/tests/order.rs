@@ -23,7 +23,7 @@ fn all_members_deliver_in_sequencer_order() {
 }
 
 #[test]
-fn a_member_delivers_its_own_message_when_it_comes_back() {
+fn own_message_is_delivered_once_it_is_ordered() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
     assert_eq!(texts(&mut g[1]), [""; 0]);
@@ -125,8 +125,8 @@ fn malformed_ordered_messages_are_dropped() {
     cast(&mut g[1], "b1");
     let forward = g[1].sent().remove(0);
     let payload = forward.body.as_bytes().expect("a payload").clone();
-    let mut whole = Vec::new();
-    forward.encode(&mut whole);
+    let mut encoded = Vec::new();
+    forward.encode(&mut encoded);
     for kind in [SequencerKind::Forward, SequencerKind::Flush, SequencerKind::WrappedBcast] {
         for cut in 0..payload.len() {
             let m = Wire { src: Some(tagged(1).into()), ..Wire::default() }

@@ -5,7 +5,7 @@ mod reference;
 mod pressure;
 
 use super::*;
-use crate::testing::solo::{Solo, exchange, id, pass_time, view};
+use crate::testing::test_stack::{TestStack, exchange, id, pass_time, view};
 use crate::types::suspensions::Suspension;
 use crate::wire::{Body, SeqnoPair};
 use crate::{Digest, MembershipEvent, StabilityEvent, wire};
@@ -13,17 +13,17 @@ use alloc::boxed::Box;
 
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 
-fn member_of(me: u64, v: &Arc<View>, config: &StableConfig) -> Solo {
+fn member_of(me: u64, v: &Arc<View>, config: &StableConfig) -> TestStack {
     let reliable = Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() };
     let layers: [Box<dyn Protocol>; 2] =
         [Box::new(ReliableMulticast::new(reliable)), Box::new(Stable::new(config.clone()))];
-    let mut s = Solo::new(me, layers.into());
+    let mut s = TestStack::new(me, layers.into());
     s.install(Arc::clone(v));
     s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
 }
 
-fn group(all: &[u64], config: &StableConfig) -> Vec<Solo> {
+fn group(all: &[u64], config: &StableConfig) -> Vec<TestStack> {
     let v = view(1, all);
     all.iter().map(|m| member_of(*m, &v, config)).collect()
 }
@@ -36,7 +36,7 @@ fn payload(bytes: usize) -> wire::Message {
     wire::Message::multicast(Body::bytes(alloc::vec![7u8; bytes]))
 }
 
-fn gauge(s: &Solo, name: &str) -> u64 {
+fn gauge(s: &TestStack, name: &str) -> u64 {
     let mut found = None;
     s.stack.inspect(&mut |_, n, v| {
         if n == name {
@@ -68,7 +68,7 @@ fn vote(v: &View, d: &[(u64, i64, i64)]) -> wire::Message {
 }
 
 /// Returns the last stability vector that reached the bottom of the stack.
-fn agreed(s: &Solo) -> Option<Digest> {
+fn agreed(s: &TestStack) -> Option<Digest> {
     let seen = s.below.lock().expect("the lock is not poisoned");
     seen.iter().rev().find_map(|(_, e)| match e {
         Event::Stability(StabilityEvent::Stable(d)) => Some(d.clone()),
@@ -127,7 +127,7 @@ fn vector_has_min_delivered_and_max_received() {
 }
 
 #[test]
-fn stale_foreign_and_malformed_votes_are_ignored() {
+fn stale_foreign_and_malformed_stability_votes_are_ignored() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(0));
     let d = [(1, 0, 0), (2, 0, 0)];
@@ -171,7 +171,7 @@ fn repeated_vote_resends_the_last_result() {
 }
 
 #[test]
-fn a_result_counts_only_from_the_coordinator_of_this_view() {
+fn stability_result_is_accepted_only_from_current_coordinator() {
     let v = view(1, &[1, 2, 3]);
     let mut b = member_of(2, &v, &volume(0));
     let d = digest(&[(1, 0, 0), (2, 0, 0), (3, 0, 0)]);
@@ -223,7 +223,7 @@ fn reports_resume_after_the_last_suspension_ends() {
 }
 
 #[test]
-fn resuming_starts_from_scratch() {
+fn resume_starts_a_new_round() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
     a.send(payload(10), None);
@@ -256,7 +256,7 @@ fn reports_by_time_are_spread_around_the_average() {
 }
 
 #[test]
-fn at_rest_two_rounds_empty_every_window() {
+fn idle_group_purges_all_windows_in_two_rounds() {
     let config = StableConfig::default();
     let mut g = group(&[1, 2, 3], &config);
     for m in &mut g {
@@ -281,7 +281,7 @@ fn a_lost_report_by_volume_is_repeated() {
 }
 
 #[test]
-fn memory_stays_bounded_while_results_are_lost() {
+fn memory_stays_bounded_while_stability_results_are_lost() {
     let reliable = Nakack2Config { retain_limit: ByteSize(50_000), ..Nakack2Config::default() };
     let config =
         StableConfig { desired_avg_gossip: Duration::from_secs(2), max_bytes: ByteSize(10_000) };
@@ -291,12 +291,12 @@ fn memory_stays_bounded_while_results_are_lost() {
             Box::new(ReliableMulticast::new(reliable.clone())),
             Box::new(Stable::new(config.clone())),
         ];
-        let mut s = Solo::new(me, layers.into());
+        let mut s = TestStack::new(me, layers.into());
         s.install(Arc::clone(&v));
         s.event_down(Event::Membership(MembershipEvent::BecomeServer));
         s
     };
-    let mut g: Vec<Solo> = [build(1), build(2)].into();
+    let mut g: Vec<TestStack> = [build(1), build(2)].into();
     let is_result = |m: &wire::Message| header(m).is_some_and(|h| h.kind == StableKind::Stability);
     for _ in 0..200 {
         g[0].send(payload(1000), None);
@@ -317,7 +317,7 @@ fn gauge_names_lagging_members_and_missing_votes() {
     let mut a = member_of(1, &v, &volume(1));
     a.send(payload(1), None);
     a.arrive(2, vote(&v, &[(1, 1, 1), (2, 7, 7), (3, 0, 0)]));
-    let ask = |a: &Solo| match a.ask(|reply| Query::Stability(reply)) {
+    let ask = |a: &TestStack| match a.ask(|reply| Query::Stability(reply)) {
         Some(s) => s,
         _ => panic!("no reply from STABLE"),
     };

@@ -1,4 +1,4 @@
-//! B01: the loss of STABLE messages blocks the senders instead of exhausting memory.
+//! The loss of STABLE messages blocks the senders instead of exhausting memory (B01).
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{
@@ -14,7 +14,7 @@ use alloc::boxed::Box;
 const ROUND: u64 = 20_000;
 const CREDITS: u64 = 20_000;
 const OWN_LIMIT: u64 = 3 * ROUND + 2 * CREDITS;
-/// The memory bound of invariant F1 for three members, in bytes.
+/// The upper bound on retained messages for three members, in bytes (invariant F1).
 const CEILING: u64 = 4 * ROUND * 4 + CREDITS * 3;
 
 /// Returns a cluster of members 0, 1 and 2, with 0 as the coordinator.
@@ -91,7 +91,7 @@ fn run_without_stability(c: &mut Cluster) -> u64 {
 }
 
 #[test]
-fn while_stability_is_lost_memory_stays_below_its_ceiling() {
+fn memory_stays_below_ceiling_without_stability_messages() {
     let mut c = trio();
     let peak = run_without_stability(&mut c);
     assert!(peak <= CEILING, "{peak} bytes are above {CEILING}");

@@ -3,7 +3,7 @@
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::stable::*;
 use crate::testing::cluster::tagged;
-use crate::testing::solo::{Solo, exchange, pass_time};
+use crate::testing::test_stack::{TestStack, exchange, pass_time};
 use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Changes, Decode, Encode, Object, SeqnoList, SeqnoPair, StablePayload};
@@ -12,20 +12,20 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 use core::cell::Cell;
 
-fn member(n: u64, local: Uuid, v: &Arc<View>) -> Solo {
+fn member(n: u64, local: Uuid, v: &Arc<View>) -> TestStack {
     periodic_member(Duration::ZERO, n, local, v)
 }
 
 /// Returns a member that reports by volume and, on average, once per `every`.
-fn periodic_member(every: Duration, n: u64, local: Uuid, v: &Arc<View>) -> Solo {
+fn periodic_member(every: Duration, n: u64, local: Uuid, v: &Arc<View>) -> TestStack {
     let reliable = Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() };
     let config = StableConfig { desired_avg_gossip: every, max_bytes: ByteSize(1000) };
     let layers: [Box<dyn Protocol>; 3] = [
         Box::new(ReliableMulticast::new(reliable)),
         Box::new(Stable::new(config)),
-        Box::new(crate::testing::solo::Probe(Arc::default())),
+        Box::new(crate::testing::test_stack::Probe(Arc::default())),
     ];
-    let mut s = Solo::topped(n, local, layers.into());
+    let mut s = TestStack::without_top_probe(n, local, layers.into());
     s.install(Arc::clone(v));
     s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
@@ -35,13 +35,13 @@ fn view(n: u64, members: &[Uuid]) -> Arc<View> {
     Arc::new(View::new(n, members[0], members))
 }
 
-fn group(n: u64) -> Vec<Solo> {
+fn group(n: u64) -> Vec<TestStack> {
     let all: Vec<Uuid> = (1..=n).map(tagged).collect();
     let v = view(1, &all);
     (1..=n).map(|i| member(i, tagged(i), &v)).collect()
 }
 
-fn gauge(s: &Solo, name: &str) -> u64 {
+fn gauge(s: &TestStack, name: &str) -> u64 {
     let mut found = None;
     s.stack.inspect(&mut |_, n, v| {
         if n == name {
@@ -63,12 +63,12 @@ fn payload(m: &wire::Message) -> Option<StablePayload> {
 }
 
 /// Multicasts enough bytes from member 0 to make all members report.
-fn cast(g: &mut [Solo]) {
+fn cast(g: &mut [TestStack]) {
     g[0].send(wire::Message::multicast(Body::bytes(alloc::vec![7u8; 1000])), None);
 }
 
 /// Runs one stability round and returns the STABLE messages exchanged.
-fn run_round(g: &mut [Solo]) -> Vec<wire::Message> {
+fn run_round(g: &mut [TestStack]) -> Vec<wire::Message> {
     let mut seen = Vec::new();
     cast(g);
     exchange(g, |_, _, m| {
@@ -180,7 +180,8 @@ fn loss_never_corrupts_later_deltas() {
     for seed in 0..20 {
         let v = view(1, &[1, 2, 3, 4].map(tagged));
         let every = Duration::from_secs(5);
-        let mut g: Vec<Solo> = (1..=4).map(|i| periodic_member(every, i, tagged(i), &v)).collect();
+        let mut g: Vec<TestStack> =
+            (1..=4).map(|i| periodic_member(every, i, tagged(i), &v)).collect();
         let mut rng = Rng::new(seed);
         for _ in 0..40 {
             let by = rng.below(4) as usize;

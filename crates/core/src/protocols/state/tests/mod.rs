@@ -1,5 +1,5 @@
-//! Tests of STATE_TRANSFER messages and of the conditions that delay a cut. The simulator verifies
-//! that cuts are exact.
+//! Tests of STATE_TRANSFER messages and of the conditions that delay a cut (the choice of the
+//! seqnos that the state includes). The simulator verifies that cuts are exact.
 
 mod stream;
 
@@ -11,7 +11,7 @@ use crate::stack::app::{
     AnswerState, FetchState, FetchedState, StateAnswer, StateFailure, StateOutcome,
 };
 use crate::testing::cluster::tagged;
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::test_stack::{TestStack, id, view};
 use crate::wire::header::{FragHeader, NakAckHeader, StateTransferHeader, StateTransferKind};
 use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
 use crate::{AppEvent, Command, MembershipEvent, MessageBatch, OpId, Protocol, View};
@@ -43,14 +43,14 @@ fn message(
 }
 
 /// Creates member 1 in a view of members 1, 2 and 3, all with JGroups identities.
-fn member() -> Solo {
-    let mut m = Solo::topped(1, id(1), layers());
+fn member() -> TestStack {
+    let mut m = TestStack::without_top_probe(1, id(1), layers());
     m.install(view(1, &[1, 2, 3]));
     m.event_down(Event::Membership(MembershipEvent::BecomeServer));
     m
 }
 
-fn fetch(m: &mut Solo, from: Option<Uuid>) {
+fn fetch(m: &mut TestStack, from: Option<Uuid>) {
     let call = FetchState { op: OP, from, timeout: 10 * SECOND };
     m.stack.submit(m.now, Command::FetchState(call));
 }
@@ -62,14 +62,14 @@ fn state_header(m: &wire::Message) -> Option<&StateTransferHeader> {
     }
 }
 
-fn fetched(m: &mut Solo) -> Option<Result<Option<FetchedState>, StateFailure>> {
+fn fetched(m: &mut TestStack) -> Option<Result<Option<FetchedState>, StateFailure>> {
     m.app_events().into_iter().find_map(|ev| match ev {
         AppEvent::StateFetched { op: OP, result } => Some(result),
         _ => None,
     })
 }
 
-fn requests(m: &mut Solo) -> Vec<(u64, Uuid)> {
+fn requests(m: &mut TestStack) -> Vec<(u64, Uuid)> {
     m.stack.end_turn(m.now);
     let request = |ev| match ev {
         AppEvent::StateRequested { request, by } => Some((request, by)),
@@ -120,7 +120,7 @@ fn state_request_to_jgroups_has_jgroups_format() {
 
 #[test]
 fn state_request_to_rgroups_carries_digest() {
-    let mut m = Solo::topped(1, tagged(1), layers());
+    let mut m = TestStack::without_top_probe(1, tagged(1), layers());
     let members: Vec<Uuid> = [tagged(1), tagged(2)].into();
     m.install(Arc::new(View::new(1, tagged(1), members)));
     fetch(&mut m, None);
@@ -247,7 +247,7 @@ fn fetching_member_refuses_requests_after_timeout() {
     fetch(&mut m, Some(id(2)));
     m.arrive(3, request(None));
     m.sent();
-    let refusals = |m: &mut Solo| {
+    let refusals = |m: &mut TestStack| {
         m.stack.end_turn(m.now);
         m.sent().iter().filter(|m| m.dest == Some(id(3).into())).count()
     };
@@ -331,8 +331,11 @@ fn response_to_departed_requester_is_refused() {
 
 #[test]
 fn fetch_fails_without_state_transfer_protocol() {
-    let mut m =
-        Solo::topped(1, id(1), [Box::new(Admission::new(AdmissionConfig::default())) as _].into());
+    let mut m = TestStack::without_top_probe(
+        1,
+        id(1),
+        [Box::new(Admission::new(AdmissionConfig::default())) as _].into(),
+    );
     m.install(view(1, &[1, 2]));
     fetch(&mut m, None);
     let failure = fetched(&mut m).expect("the fetch ends").expect_err("no state");

@@ -1,4 +1,5 @@
-//! Tests of streamed state transfer (STATE): messages, windows and timeouts.
+//! Tests of streamed state transfer (STATE): messages, windows and timeouts. A cut is the set of
+//! seqnos that the state includes.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
@@ -8,7 +9,7 @@ use crate::stack::app::{
     AnswerState, FetchState, StateAnswer, StateFailure, StateOutcome, TakeState, Taken,
 };
 use crate::testing::cluster::tagged;
-use crate::testing::solo::{Solo, id};
+use crate::testing::test_stack::{TestStack, id};
 use crate::types::attributes::ByteSize;
 use crate::wire::header::StreamingHeader;
 use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
@@ -38,14 +39,14 @@ fn layers() -> Vec<Box<dyn Protocol>> {
 }
 
 /// Creates rgroups member 1 in a view with `others`.
-fn member(others: &[Uuid]) -> Solo {
-    let mut m = Solo::topped(1, tagged(1), layers());
+fn member(others: &[Uuid]) -> TestStack {
+    let mut m = TestStack::without_top_probe(1, tagged(1), layers());
     install(&mut m, 1, others);
     m.event_down(Event::Membership(MembershipEvent::BecomeServer));
     m
 }
 
-fn install(m: &mut Solo, number: u64, others: &[Uuid]) {
+fn install(m: &mut TestStack, number: u64, others: &[Uuid]) {
     let members: Vec<Uuid> = [tagged(1)].into_iter().chain(others.iter().copied()).collect();
     m.install(Arc::new(View::new(number, tagged(1), members)));
 }
@@ -58,7 +59,7 @@ fn header(m: &wire::Message) -> Option<&StreamingHeader> {
 }
 
 /// Returns the kind, payload length and flags of the STATE messages sent to `to`.
-fn sent(m: &mut Solo, to: Uuid) -> Vec<(StreamingKind, usize, Flags)> {
+fn sent(m: &mut TestStack, to: Uuid) -> Vec<(StreamingKind, usize, Flags)> {
     let all = m.sent();
     let mine = all.iter().filter(|m| m.dest.as_ref().and_then(wire::Address::uuid) == Some(to));
     mine.filter_map(|m| Some((header(m)?.kind, m.body.as_bytes().map_or(0, |b| b.len()), m.flags)))
@@ -70,7 +71,7 @@ fn bytes_in(parts: &[(StreamingKind, usize, Flags)]) -> usize {
 }
 
 /// Returns the window updates sent to `to`.
-fn sent_updates(m: &mut Solo, to: Uuid) -> Vec<(u64, WindowAction)> {
+fn sent_updates(m: &mut TestStack, to: Uuid) -> Vec<(u64, WindowAction)> {
     let all = m.sent();
     let mine =
         all.into_iter().filter(|m| m.dest.as_ref().and_then(wire::Address::uuid) == Some(to));
@@ -88,16 +89,16 @@ fn from(m: Message, peer: Uuid) -> wire::Message {
     m
 }
 
-fn arrive(m: &mut Solo, peer: Uuid, kind: StreamingKind, digest: Option<&Digest>, body: Body) {
+fn arrive(m: &mut TestStack, peer: Uuid, kind: StreamingKind, digest: Option<&Digest>, body: Body) {
     let msg = Dialect::Streamed.message(tagged(1), kind, digest, None, body);
     m.arrive(0, from(msg, peer));
 }
 
-fn part(m: &mut Solo, peer: Uuid, n: usize) {
+fn part(m: &mut TestStack, peer: Uuid, n: usize) {
     arrive(m, peer, StreamingKind::Part, None, Body::bytes(vec![7u8; n]));
 }
 
-fn receive_update(m: &mut Solo, peer: Uuid, attempt: u64, action: WindowAction) {
+fn receive_update(m: &mut TestStack, peer: Uuid, attempt: u64, action: WindowAction) {
     let msg = WindowUpdate { attempt, action }.message(tagged(1));
     m.arrive(0, from(msg, peer));
 }
@@ -107,7 +108,7 @@ fn cut(members: &[Uuid]) -> Digest {
     members.iter().map(|m| (*m, SeqnoPair { delivered: 1, received: 1 })).collect()
 }
 
-fn requests(m: &mut Solo) -> Vec<(u64, Uuid)> {
+fn requests(m: &mut TestStack) -> Vec<(u64, Uuid)> {
     m.stack.end_turn(m.now);
     let request = |ev| match ev {
         AppEvent::StateRequested { request, by } => Some((request, by)),
@@ -116,12 +117,12 @@ fn requests(m: &mut Solo) -> Vec<(u64, Uuid)> {
     m.app_events().into_iter().filter_map(request).collect()
 }
 
-fn answer(m: &mut Solo, request: u64, to: Uuid, op: Option<OpId>, answer: StateAnswer) {
+fn answer(m: &mut TestStack, request: u64, to: Uuid, op: Option<OpId>, answer: StateAnswer) {
     m.stack.submit(m.now, Command::AnswerState(AnswerState { op, request, to, answer }));
 }
 
 /// Receives a request from `peer`, and starts the response with `bytes` bytes.
-fn start_providing(m: &mut Solo, peer: Uuid, bytes: usize) -> u64 {
+fn start_providing(m: &mut TestStack, peer: Uuid, bytes: usize) -> u64 {
     arrive(m, peer, StreamingKind::Request, None, Body::Empty);
     let [(request, by)] = requests(m)[..] else { panic!("one request") };
     assert_eq!(by, peer);
@@ -131,17 +132,17 @@ fn start_providing(m: &mut Solo, peer: Uuid, bytes: usize) -> u64 {
     request
 }
 
-fn fetch(m: &mut Solo, from: Option<Uuid>) {
+fn fetch(m: &mut TestStack, from: Option<Uuid>) {
     let call = FetchState { op: OP, from, timeout: 600 * SECOND };
     m.stack.submit(m.now, Command::FetchState(call));
 }
 
 /// Receives the STATE_RSP of `peer` to a pending fetch.
-fn receive_response(m: &mut Solo, peer: Uuid) {
+fn receive_response(m: &mut TestStack, peer: Uuid) {
     arrive(m, peer, StreamingKind::Response, Some(&cut(&[peer])), Body::Empty);
 }
 
-fn take(m: &mut Solo, attempt: u64, taken: Taken) {
+fn take(m: &mut TestStack, attempt: u64, taken: Taken) {
     m.stack.submit(m.now, Command::TakeState(TakeState { op: OP, attempt, taken }));
 }
 
@@ -155,7 +156,7 @@ enum FetchEvent {
     Failed(StateFailure),
 }
 
-fn fetch_events(m: &mut Solo) -> Vec<FetchEvent> {
+fn fetch_events(m: &mut TestStack) -> Vec<FetchEvent> {
     let convert = |ev| match ev {
         AppEvent::StateBegins { attempt, provider, .. } => {
             Some(FetchEvent::Begins(attempt, provider))
@@ -200,7 +201,7 @@ fn eof_follows_last_chunk_and_resolves_the_operation() {
     answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
     receive_update(&mut m, requester, 1, WindowAction::Upto(100));
     assert!(sent(&mut m, requester).iter().all(|p| p.0 != StreamingKind::Eof));
-    let done = |m: &mut Solo| {
+    let done = |m: &mut TestStack| {
         let end =
             |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OP, result: OpResult::Sent });
         m.app_events().iter().any(end)
@@ -240,7 +241,7 @@ fn window_update_of_earlier_attempt_is_ignored() {
     assert_eq!(bytes_in(&sent(&mut m, requester)), 1000);
 }
 
-fn abandoned(m: &mut Solo) -> Vec<u64> {
+fn abandoned(m: &mut TestStack) -> Vec<u64> {
     let request = |ev| match ev {
         AppEvent::StateAbandoned { request, .. } => Some(request),
         _ => None,

@@ -6,7 +6,7 @@ use crate::{MembershipEvent, OpId, ServiceRequest};
 pub(super) type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
 pub(super) struct Group {
-    pub(super) members: Vec<Solo>,
+    pub(super) members: Vec<TestStack>,
     pub(super) results: Vec<Vec<(OpId, Result<i64, CounterFailure>)>>,
     pub(super) lose: Loss,
     pub(super) last_op: u64,
@@ -22,8 +22,9 @@ impl Group {
             ]
             .into()
         };
-        let solo = |(i, m): (usize, &Uuid)| Solo::topped(i as u64 + 1, *m, layers());
-        let members: Vec<Solo> = ids.iter().enumerate().map(solo).collect();
+        let start_member =
+            |(i, m): (usize, &Uuid)| TestStack::without_top_probe(i as u64 + 1, *m, layers());
+        let members: Vec<TestStack> = ids.iter().enumerate().map(start_member).collect();
         let results = members.iter().map(|_| Vec::new()).collect();
         Self { members, results, lose: Box::new(|_, _, _| false), last_op: 0 }
     }

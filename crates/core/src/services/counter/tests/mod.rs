@@ -2,11 +2,11 @@
 
 mod group;
 
-use super::payload::{ExtensionPayload, Snapshot, Step};
+use super::payload::{ExtensionMessage, ExtensionPayload, Snapshot};
 use super::table::{Change, State, Table};
 use super::*;
 use crate::protocols::admission::{Admission, AdmissionConfig};
-use crate::testing::solo::{Solo, exchange, id, pass_time};
+use crate::testing::test_stack::{TestStack, exchange, id, pass_time};
 use crate::types::capabilities;
 use crate::types::group::Minority;
 use crate::wire::{
@@ -21,11 +21,11 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns the UUID of an rgroups member that runs COUNTER.
 fn rgroups_id(n: u64) -> Uuid {
-    capabilities::tagged(n << 32, n, capabilities::COUNTS)
+    capabilities::tagged(n << 32, n, capabilities::COUNTER_REPLICATION)
 }
 
 #[test]
-fn members_count_together() {
+fn increments_from_all_members_share_one_counter() {
     let mut g = Group::new(3);
     for round in 0..5 {
         for i in 0..3 {
@@ -51,7 +51,7 @@ fn first_operation_sets_the_initial_value() {
 }
 
 #[test]
-fn a_swap_happens_only_from_the_expected_value() {
+fn compare_and_swap_requires_the_expected_value() {
     let mut g = Group::new(2);
     let swap = |expected, update| CounterAction::CompareAndSwap { expected, update };
     let set = g.ask(1, CounterAction::Set(5));
@@ -244,7 +244,7 @@ fn operation_fails_without_counter_protocol() {
     let layers: Vec<Box<dyn Protocol>> =
         [Box::new(Admission::new(AdmissionConfig::default())) as _].into();
     let mut g = Group::new(1);
-    g.members = [Solo::topped(1, rgroups_id(1), layers)].into();
+    g.members = [TestStack::without_top_probe(1, rgroups_id(1), layers)].into();
     g.install(1, &[0]);
     let op = g.add(0);
     assert_eq!(g.result(0, op), Some(&Err(CounterFailure::NotInStack)));
@@ -434,11 +434,11 @@ fn steps() -> Vec<ExtensionPayload> {
     let view = ViewId { creator: rgroups_id(2), id: 12 };
     let step = |step| ExtensionPayload { view, step };
     [
-        step(Step::Ask),
-        step(Step::Have(snapshot.clone())),
-        step(Step::All { seq: 5, snapshot }),
-        step(Step::Next { seq: 6, change }),
-        step(Step::Acked(6)),
+        step(ExtensionMessage::Ask),
+        step(ExtensionMessage::Have(snapshot.clone())),
+        step(ExtensionMessage::All { seq: 5, snapshot }),
+        step(ExtensionMessage::Next { seq: 6, change }),
+        step(ExtensionMessage::Acked(6)),
     ]
     .into()
 }

@@ -1,11 +1,14 @@
-//! The decider's role: collects the reports, fetches the messages it lacks, and decides once it no
-//! longer depends on any other member.
+//! The decider's role in tail repair (agreement on the last multicasts of departed members).
+//!
+//! The decider is the survivor that collects the reports, fetches the messages it lacks, and
+//! decides once it no longer depends on any other member. The decision has one cut per sender: the
+//! messages that all survivors deliver.
 
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
 use super::decision::Reporters;
 use super::payload::{Cut, Holding, Report};
-use super::{MISSES_VIEW, PEER_TIMEOUT, Step, decision};
+use super::{MISSES_VIEW, PEER_TIMEOUT, RepairPhase, decision};
 use crate::types::capabilities;
 use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
@@ -18,24 +21,24 @@ impl ReliableMulticast {
     pub(super) fn collect(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let own = self.repair.own_report();
-        let silent = self.repair.silent(local);
+        let unreported = self.repair.unreported(local);
         let Some(run) = &mut self.repair.run else { return };
         let reports = &self.repair.reports;
         let for_view = || reports.iter().filter(|(_, (id, _))| *id == run.view.id);
         #[cfg(feature = "mutants")]
-        let silent = match cx.mutant(crate::stack::mutants::Mutant::ReportsNotAwaited) {
+        let unreported = match cx.mutant(crate::stack::mutants::Mutant::ReportsNotAwaited) {
             true => Vec::new(),
-            false => silent,
+            false => unreported,
         };
-        if !silent.is_empty() && run.collects_until(local).is_none_or(|until| cx.now < until) {
+        if !unreported.is_empty() && run.collects_until(local).is_none_or(|until| cx.now < until) {
             if cx.now.since(run.view_sent_at) >= MISSES_VIEW {
                 run.view_sent_at = cx.now;
-                cx.raise(Dir::Up, FlushEvent::ViewMissingAt(silent));
+                cx.raise(Dir::Up, FlushEvent::ViewMissingAt(unreported));
             }
             return;
         }
-        let reporters = |of: Uuid| match silent.is_empty()
-            && (run.parted.is_empty() || run.apart().contains(&of))
+        let reporters = |of: Uuid| match unreported.is_empty()
+            && (run.reunited.is_empty() || run.reunited_to_decide().contains(&of))
         {
             true if run.foreign => Reporters::AllRgroups,
             true => Reporters::All,
@@ -54,7 +57,7 @@ impl ReliableMulticast {
             return self.settle(&cuts, cx);
         }
         let timeout = run.synchrony.as_ref().map_or(PEER_TIMEOUT, |s| s.timeout);
-        run.step = Step::Fetching { cuts, until: cx.now + timeout, attempts: 0 };
+        run.step = RepairPhase::Fetching { cuts, until: cx.now + timeout, attempts: 0 };
         self.cut_survivors(cx);
         self.fetch(cx);
     }
@@ -64,7 +67,7 @@ impl ReliableMulticast {
     pub(super) fn fetch(&mut self, cx: &mut Cx<'_>) {
         let missing = self.missing();
         let Some(run) = &mut self.repair.run else { return };
-        let Step::Fetching { cuts, until, attempts } = &mut run.step else { return };
+        let RepairPhase::Fetching { cuts, until, attempts } = &mut run.step else { return };
         if cx.now >= *until {
             for (of, cut) in cuts.iter_mut().filter(|(of, _)| missing.contains_key(of)) {
                 if let Some(frozen) = self.repair.frozen.get(of) {
@@ -123,8 +126,8 @@ impl ReliableMulticast {
     /// Returns the cuts that will be decided once all their messages have been fetched.
     fn planned(&self) -> &[(Uuid, Cut)] {
         match self.repair.run.as_ref().map(|r| &r.step) {
-            Some(Step::Fetching { cuts, .. }) => cuts,
-            Some(Step::Reporting) | None => &[],
+            Some(RepairPhase::Fetching { cuts, .. }) => cuts,
+            Some(RepairPhase::Reporting) | None => &[],
         }
     }
 

@@ -1,4 +1,5 @@
-//! The decision rule: computes from the survivors' reports which messages all of them deliver.
+//! The decision rule: computes from the survivors' reports which messages all of them deliver. The
+//! result for one sender is its *cut*.
 
 use super::super::Window;
 use super::payload::{Cut, Holding, Report};
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn each_attempt_asks_the_next_holder() {
+    fn fetch_attempts_rotate_through_members_with_the_message() {
         let r = |h| Report { windows: [h].into(), own: None };
         let (one, other) = (r(holding(5, &[])), r(holding(4, &[])));
         let reports = [(Uuid::new(1, 1), &one), (Uuid::new(2, 2), &other)];

@@ -8,7 +8,8 @@
 //! excluded members are accepted only as retransmissions from survivors. The first survivor in the
 //! view that supports this protocol is the *decider*. The others report the messages they hold. The
 //! decider computes the union, fetches the messages it lacks, and answers each report with the
-//! missing messages and the decision.
+//! missing messages and the decision. The decision has one *cut* per sender: the messages that all
+//! survivors deliver.
 //!
 //! Every member retains a decision and its messages until the first stability in a later view, so a
 //! slow member, or the successor of a failed decider, learns the same decision. A member shares a
@@ -19,10 +20,10 @@
 //! Members that retain no messages (NAKACK4) run the same exchange, but only compare the messages
 //! they have delivered. The decision is certain if those are the same everywhere (decision 061).
 //!
-//! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive decider,
-//! and a decider proceeds without an unresponsive survivor. After three times that long, a member
-//! installs the view with the messages it has. Such decisions are marked as not [`Cut::certain`],
-//! and a member that applies one counts it and emits [`Trace::FlushIncomplete`].
+//! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive
+//! decider, and a decider proceeds without an unresponsive survivor. After three times that long, a
+//! member installs the view with the messages it has. Such decisions are marked as not
+//! [`Cut::certain`], and a member that applies one counts it and emits [`Trace::FlushIncomplete`].
 //!
 //! [`decision`] contains the rule, [`payload`] the wire format, and [`decider`] and [`survivor`]
 //! the two roles.
@@ -74,7 +75,7 @@ const MAX_VIEWS: usize = 64;
 pub(super) struct Repair {
     /// The windows of excluded members, retained for survivors that report late.
     frozen: BTreeMap<Uuid, Frozen>,
-    run: Option<Run>,
+    run: Option<ActiveRepair>,
     /// The latest report of each member. It may concern a view that this member has not accepted
     /// yet.
     reports: BTreeMap<Uuid, (ViewId, Report)>,
@@ -83,7 +84,7 @@ pub(super) struct Repair {
     installed: BTreeSet<ViewId>,
     gate: Gate,
     /// The result of the last synchronous view change: the cut for each survivor's messages.
-    together: Option<(ViewId, Vec<(Uuid, Cut)>)>,
+    survivor_cuts: Option<(ViewId, Vec<(Uuid, Cut)>)>,
     boundaries: Option<Boundaries>,
     pub(super) counters: Counters,
 }
@@ -106,7 +107,7 @@ struct Frozen {
 
 /// A repair in progress for a pending view.
 #[derive(Debug)]
-struct Run {
+struct ActiveRepair {
     view: Arc<View>,
     excluded: Vec<Uuid>,
     /// The participating survivors in view order, including this member. Members that a merge
@@ -115,7 +116,7 @@ struct Run {
     survivors: Vec<Uuid>,
     /// The members that a merge brings back. They may have delivered more or fewer messages than
     /// the survivors.
-    parted: Vec<Uuid>,
+    reunited: Vec<Uuid>,
     /// Members that joined with a view that this member skips, and have multicast since.
     early_joiners: Vec<Uuid>,
     /// Whether JGroups members survive too. Their deliveries are unknown.
@@ -123,7 +124,7 @@ struct Run {
     /// Present if the survivors also agree on their own messages.
     synchrony: Option<Synchrony>,
     since: Time,
-    step: Step,
+    step: RepairPhase,
     view_sent_at: Time,
     reported_at: Option<Time>,
     /// The first message that was missing when the last decision arrived.
@@ -133,24 +134,24 @@ struct Run {
 }
 
 #[derive(Debug)]
-enum Step {
+enum RepairPhase {
     /// Reporting to the decider, or waiting for reports as the decider.
     Reporting,
     /// The decider is fetching the messages of `cuts` that it lacks.
     Fetching { cuts: Vec<(Uuid, Cut)>, until: Time, attempts: usize },
 }
 
-impl Run {
+impl ActiveRepair {
     /// Returns whether this repair decides on the tail of `m`, an excluded or reunited member.
     fn decides_on(&self, m: Uuid) -> bool {
-        self.excluded.contains(&m) || self.apart().contains(&m)
+        self.excluded.contains(&m) || self.reunited_to_decide().contains(&m)
     }
 
     /// Returns the reunited members whose tails are decided too. View synchrony requires the
     /// survivors to deliver the same messages from every sender, including those that these members
     /// sent before the partition.
-    fn apart(&self) -> &[Uuid] {
-        if self.synchrony.is_some() { &self.parted } else { &[] }
+    fn reunited_to_decide(&self) -> &[Uuid] {
+        if self.synchrony.is_some() { &self.reunited } else { &[] }
     }
 
     /// Returns the position of `m` among the survivors.
@@ -159,7 +160,7 @@ impl Run {
     }
 
     /// Returns the rank of the survivor that is due to decide at `now`.
-    fn turn(&self, now: Time) -> usize {
+    fn due_decider_rank(&self, now: Time) -> usize {
         let passed = now.since(self.since).as_nanos() / PEER_TIMEOUT.as_nanos();
         usize::try_from(passed).unwrap_or(usize::MAX)
     }
@@ -169,7 +170,7 @@ impl Run {
         if self.synchrony.is_some() {
             return self.rank(local) == 0;
         }
-        self.rank(local) <= self.turn(now).min(MAX_DECIDERS - 1)
+        self.rank(local) <= self.due_decider_rank(now).min(MAX_DECIDERS - 1)
     }
 
     /// Returns the member that `local` reports to.
@@ -178,7 +179,7 @@ impl Run {
             return self.survivors.first().copied().filter(|m| *m != local);
         }
         let last = self.rank(local).min(MAX_DECIDERS).checked_sub(1)?;
-        self.survivors.get(self.turn(now).min(last)).copied()
+        self.survivors.get(self.due_decider_rank(now).min(last)).copied()
     }
 
     /// Returns when `local`, as the decider, stops waiting for reports.
@@ -229,7 +230,7 @@ impl Repair {
     }
 
     /// Returns the other survivors that have not reported for the pending view.
-    fn silent(&self, local: Uuid) -> Vec<Uuid> {
+    fn unreported(&self, local: Uuid) -> Vec<Uuid> {
         let Some(run) = &self.run else { return Vec::new() };
         let whole = |r: &Report| run.synchrony.is_none() || r.own.is_some();
         let has =
@@ -282,28 +283,28 @@ impl ReliableMulticast {
         let takes_part = |m: &Uuid| *m == local || capabilities::share_tails(local, *m);
         let surviving = view.members.iter().copied().filter(|m| current.contains(*m));
         let (participants, foreign): (Vec<Uuid>, Vec<Uuid>) = surviving.partition(takes_part);
-        let (survivors, parted): (Vec<Uuid>, Vec<Uuid>) =
+        let (survivors, reunited): (Vec<Uuid>, Vec<Uuid>) =
             participants.into_iter().partition(|m| view.together(local, *m));
         let synchrony = timeout.map(|timeout| Synchrony::new(timeout, view, &survivors, cx.now));
         let skips = !view.is_merge() && view.id.id.saturating_sub(current.id.id) > 1;
         let mut early_joiners = view.without(&current);
         early_joiners.retain(|m| skips && self.non_members.has_multicast(*m));
-        let run = self.repair.run.insert(Run {
+        let run = self.repair.run.insert(ActiveRepair {
             early_joiners,
             view: Arc::clone(view),
             excluded,
             survivors,
-            parted,
+            reunited,
             foreign: !foreign.is_empty(),
             synchrony,
             since: cx.now,
-            step: Step::Reporting,
+            step: RepairPhase::Reporting,
             view_sent_at: cx.now,
             reported_at: None,
             lacked: None,
             stuck: 0,
         });
-        for m in run.excluded.iter().chain(run.apart()) {
+        for m in run.excluded.iter().chain(run.reunited_to_decide()) {
             if let Some(sender) = self.senders.remove(m) {
                 if !capabilities::repairs_tails(local) {
                     cx.trace(|| {
@@ -324,7 +325,7 @@ impl ReliableMulticast {
         match timeout {
             Some(_) => self.repair.gate.close(),
             // An ordinary view may be replacing a pending synchronous one.
-            None => self.thaw(cx),
+            None => self.release_held_multicasts(cx),
         }
         self.proceed(cx);
     }
@@ -339,10 +340,10 @@ impl ReliableMulticast {
         }
         if run.decides(local, cx.now) {
             match run.step {
-                Step::Reporting => self.collect(cx),
-                Step::Fetching { .. } => self.fetch(cx),
+                RepairPhase::Reporting => self.collect(cx),
+                RepairPhase::Fetching { .. } => self.fetch(cx),
             }
-        } else if run.turn(cx.now) >= MAX_DECIDERS {
+        } else if run.due_decider_rank(cx.now) >= MAX_DECIDERS {
             self.decide_alone(cx);
         } else {
             self.send_report(cx);
@@ -368,7 +369,7 @@ impl ReliableMulticast {
                 (window.holding(*of, None), capabilities::repairs_tails(cx.local()));
             let differs = if repairs { own.exceeds(cut) } else { !own.has_delivered(cut) };
             if !cut.certain || (ordered && run.foreign) || differs {
-                match run.apart().contains(of) {
+                match run.reunited_to_decide().contains(of) {
                     true => consistent = false,
                     false => unknown.push(*of),
                 }
@@ -382,10 +383,10 @@ impl ReliableMulticast {
         }
         // The deliveries of another subgroup are never known. Any other uncertainty is among the
         // survivors.
-        consistent &= unknown.is_empty() || run.synchrony.is_none() || !run.parted.is_empty();
+        consistent &= unknown.is_empty() || run.synchrony.is_none() || !run.reunited.is_empty();
         consistent &= self.starts_at_boundaries(run.view.id);
         let agreed = self.deliver_survivor_cuts(&mut run, cx) && consistent;
-        for m in run.apart() {
+        for m in run.reunited_to_decide() {
             // The sender is a member again. Its frozen window stays for late reports.
             if let Some(frozen) = self.repair.frozen.get(m) {
                 self.senders.insert(*m, frozen.sender.clone());

@@ -1,4 +1,4 @@
-//! The wire format of tail repair.
+//! The wire format of tail repair (agreement on the last multicasts of departed members).
 //!
 //! These payloads are an rgroups extension, exchanged only between members that advertise the
 //! capability. They use the STABLE header, under which JGroups never sends a byte payload.
@@ -26,16 +26,17 @@ const MIN_CUT_LEN: usize = 16 + 8 + 2 + 1;
 pub(super) struct Report {
     pub(super) windows: Vec<Holding>,
     /// The reporting member's own state. Present only in a synchronous change.
-    pub(super) own: Option<Own>,
+    pub(super) own: Option<SenderState>,
 }
 
 /// A member's own state in a synchronous change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Own {
+pub(super) struct SenderState {
     /// The last sequence number that the member used.
     pub(super) sent: i64,
     /// The survivors known to the member, including itself, as zero-based positions in the pending
-    /// view. A decider that skipped a view may not know all of them.
+    /// view. A decider (the survivor that collects the reports) that skipped a view may not know
+    /// all of them.
     pub(super) with: Ranges,
 }
 
@@ -211,7 +212,7 @@ impl Decode for Report {
         if r.remaining() > 0 {
             let sent = r.i64("sent")?;
             let with = Ranges::decode(r, -1, i64::from(u16::MAX))?;
-            report.own = Some(Own { sent, with });
+            report.own = Some(SenderState { sent, with });
         }
         Ok(report)
     }

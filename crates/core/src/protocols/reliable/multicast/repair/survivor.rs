@@ -1,5 +1,9 @@
-//! The role of every survivor: reports to the decider until the decision arrives, retransmits
-//! requested messages, and answers late reports.
+//! The role of every survivor in tail repair (agreement on the last multicasts of departed
+//! members).
+//!
+//! A survivor reports to the decider (the survivor that collects the reports) until the decision
+//! arrives, retransmits requested messages, and answers late reports. A cut is the set of one
+//! sender's messages that all survivors deliver.
 
 use super::super::super::payload_arena::PayloadArena;
 use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
@@ -7,7 +11,7 @@ use super::super::super::window::Acceptance;
 use super::super::{ReliableMulticast, receive, responder};
 use super::decision::Reporters;
 use super::payload::{Arrived, Commit, Cut, Holding, Report};
-use super::{REPEAT, Step, decision, payload};
+use super::{REPEAT, RepairPhase, decision, payload};
 use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
 use crate::{Batch, Cx, DropReason, Uuid, ViewId};
@@ -16,7 +20,7 @@ use alloc::vec::Vec;
 impl ReliableMulticast {
     pub(super) fn send_report(&mut self, cx: &mut Cx<'_>) {
         let report = self.repair.own_report();
-        let report = self.with_own(report);
+        let report = self.add_sender_state(report);
         let Some(run) = &mut self.repair.run else { return };
         let Some(to) = run.decider(cx.local(), cx.now) else { return };
         run.reported_at = Some(cx.now);
@@ -30,11 +34,11 @@ impl ReliableMulticast {
             if !payload::is_repair_payload(m) {
                 return true;
             }
-            let is_party =
-                self.repair.is_party(src, cx) && capabilities::share_tails(cx.local(), src);
+            let is_participant =
+                self.repair.is_participant(src, cx) && capabilities::share_tails(cx.local(), src);
             match payload::read(m) {
                 Some(Arrived::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
-                _ if !is_party => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
+                _ if !is_participant => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
                 Some(Arrived::Report(view, r)) => self.receive_report(src, view, r, cx),
                 Some(Arrived::Commit(view, c)) => self.receive_commit(src, view, &c, cx),
                 None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
@@ -53,8 +57,9 @@ impl ReliableMulticast {
         let local = cx.local();
         match &self.repair.run {
             Some(run) if run.view.id == view => {
-                let decides = run.decides(local, cx.now) && matches!(run.step, Step::Reporting);
-                if decides && self.repair.silent(local).is_empty() {
+                let decides =
+                    run.decides(local, cx.now) && matches!(run.step, RepairPhase::Reporting);
+                if decides && self.repair.unreported(local).is_empty() {
                     self.collect(cx);
                 }
             }
@@ -80,7 +85,7 @@ impl ReliableMulticast {
         let (mut messages, mut bytes) = (0, 0);
         if report.own.is_some() {
             // The member is waiting for a synchronous view change.
-            let decided = self.repair.together.as_ref().filter(|(id, _)| *id == view);
+            let decided = self.repair.survivor_cuts.as_ref().filter(|(id, _)| *id == view);
             let Some((_, cuts)) = decided else { return };
             commit.cuts.extend_from_slice(cuts);
         }
@@ -123,7 +128,7 @@ impl ReliableMulticast {
         if run.stuck > 0 && run.decider(cx.local(), cx.now) != Some(src) {
             return;
         }
-        let together = run.synchrony.is_some();
+        let synchronous = run.synchrony.is_some();
         // Any remaining messages come in response to the next report, which is sent immediately if
         // this response made progress.
         let early = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
@@ -142,7 +147,7 @@ impl ReliableMulticast {
         let lacks = cuts.iter().find_map(|(own, cut)| Some((own.of, own.lacking(cut).next()?)));
         let complete = lacks.is_none();
         self.ask_others_if_stuck(src, lacks, cx);
-        if together {
+        if synchronous {
             self.handle_decision(commit, cx);
         } else if complete {
             return self.settle(&commit.cuts, cx);
@@ -163,7 +168,7 @@ impl ReliableMulticast {
         if let Some(next) = run.stuck.checked_sub(1).and_then(|n| others.nth(n)) {
             let view = run.view.id;
             let report = self.repair.own_report();
-            cx.send_down(payload::report(next, view, &self.with_own(report)));
+            cx.send_down(payload::report(next, view, &self.add_sender_state(report)));
         }
     }
 

@@ -2,15 +2,16 @@
 //! before they install it.
 //!
 //! This covers all senders, including the survivors, and applies if every member of the view
-//! enables it. The protocol is tail repair with three differences:
+//! enables it. The protocol is tail repair (agreement on the last multicasts of departed members)
+//! with three differences:
 //!
 //! - Once a member accepts the view, it neither numbers its own multicasts nor delivers those of
 //!   others. Both wait behind a [`Gate`], which opens when the view is installed.
-//! - A report contains the last sequence number that the member used. Only the first survivor
-//!   decides, and only when all have reported. A report also lists the member's fellow survivors,
-//!   so that a decider that skipped a view learns of the members that joined with it.
-//! - The decision contains a cut for each survivor, covering all messages that it sent. Members
-//!   request the missing ones from their senders as usual.
+//! - A report contains the last sequence number that the member used. Only the first survivor (the
+//!   decider) decides, and only when all have reported. A report also lists the member's fellow
+//!   survivors, so that a decider that skipped a view learns of the members that joined with it.
+//! - The decision contains a cut (the messages to deliver) for each survivor, covering all messages
+//!   that it sent. Members request the missing ones from their senders as usual.
 //!
 //! A member that is unresponsive for too long is reported to GMS as a suspect, so that a view
 //! without it replaces the pending one. If that fails, a member eventually proceeds alone and
@@ -18,10 +19,10 @@
 //! have reported agree among themselves and report that the agreement is incomplete.
 
 use super::super::ReliableMulticast;
-use super::payload::{Commit, Cut, Own, Report};
+use super::payload::{Commit, Cut, Report, SenderState};
 use super::ranges::{Ranges, after};
-use super::{PEER_TIMEOUT, Run, Step, decision, deliver_cut};
-use crate::protocols::sequencer::void_if_relieved;
+use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_cut};
+use crate::protocols::sequencer::void_if_sequencer_replaced;
 use crate::wire::{Flags, ProtId};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
@@ -71,7 +72,7 @@ impl Gate {
 
 impl super::Repair {
     /// Returns whether multicasts are held back for a view.
-    pub(in super::super) fn is_gate_closed(&self) -> bool {
+    pub(in super::super) fn are_multicasts_held(&self) -> bool {
         matches!(self.gate, Gate::Closed(_))
     }
 
@@ -103,7 +104,7 @@ impl super::Repair {
     /// wait for the thaw: by then SEQUENCER has added messages of the new view.
     pub(in super::super) fn void_held_back(&mut self, cx: &Cx<'_>) {
         if let Gate::Closed(waiting) = &mut self.gate {
-            waiting.iter_mut().for_each(|msg| void_if_relieved(msg, cx));
+            waiting.iter_mut().for_each(|msg| void_if_sequencer_replaced(msg, cx));
         }
     }
 
@@ -117,9 +118,9 @@ impl super::Repair {
 
     /// Returns whether `m` may participate. Current members may. In a synchronous change so may any
     /// member of the pending view, which may have joined with a view that this member skipped.
-    pub(super) fn is_party(&self, m: Uuid, cx: &Cx<'_>) -> bool {
-        let together = self.run.as_ref().filter(|r| r.synchrony.is_some());
-        cx.is_member(m) || together.is_some_and(|r| r.view.contains(m))
+    pub(super) fn is_participant(&self, m: Uuid, cx: &Cx<'_>) -> bool {
+        let synchronous = self.run.as_ref().filter(|r| r.synchrony.is_some());
+        cx.is_member(m) || synchronous.is_some_and(|r| r.view.contains(m))
     }
 
     /// Returns the members that must report: the survivors and, in a synchronous change, the
@@ -144,7 +145,8 @@ impl super::Repair {
 
     /// Returns whether this member has the decision for `view`.
     pub(super) fn has_decided(&self, view: ViewId) -> bool {
-        self.installed.contains(&view) || self.together.as_ref().is_some_and(|(id, _)| *id == view)
+        self.installed.contains(&view)
+            || self.survivor_cuts.as_ref().is_some_and(|(id, _)| *id == view)
     }
 
     fn decided(&self) -> Option<&Vec<(Uuid, Cut)>> {
@@ -155,10 +157,10 @@ impl super::Repair {
 impl ReliableMulticast {
     /// Adds this member's last sequence number and survivor set to `report` if the change is
     /// synchronous.
-    pub(super) fn with_own(&self, mut report: Report) -> Report {
+    pub(super) fn add_sender_state(&self, mut report: Report) -> Report {
         let synchrony = self.repair.run.as_ref().and_then(|r| r.synchrony.as_ref());
         let sent = self.own.window.received();
-        report.own = synchrony.map(|s| Own { sent, with: s.with.clone() });
+        report.own = synchrony.map(|s| SenderState { sent, with: s.with.clone() });
         report
     }
 
@@ -212,9 +214,9 @@ impl ReliableMulticast {
     /// Returns whether all messages of survivors that must be delivered before the view have
     /// arrived. Always true if the change is not synchronous.
     pub(super) fn has_all_of_survivors(&self) -> bool {
-        let together = self.repair.run.as_ref().is_some_and(|r| r.synchrony.is_some());
+        let synchronous = self.repair.run.as_ref().is_some_and(|r| r.synchrony.is_some());
         let decided = self.repair.decided().is_some() && !self.repair.awaits_boundaries();
-        !together || decided && self.incomplete().is_empty()
+        !synchronous || decided && self.incomplete().is_empty()
     }
 
     /// Returns the survivors from which a message is missing.
@@ -267,23 +269,27 @@ impl ReliableMulticast {
         let decides = run.rank(local) == 0;
         if waited >= if decides { timeout } else { timeout * 2 } {
             let decider = run.survivors.first().copied();
-            let silent = match &synchrony.decided {
+            let unreported = match &synchrony.decided {
                 Some(_) => self.incomplete(),
-                None if decides => self.repair.silent(local),
+                None if decides => self.repair.unreported(local),
                 None => decider.into_iter().collect(),
             };
-            cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(silent));
+            cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(unreported));
         }
         match run.step {
-            Step::Reporting if decides => self.collect(cx),
-            Step::Fetching { .. } => self.fetch(cx),
-            Step::Reporting => self.send_report(cx),
+            RepairPhase::Reporting if decides => self.collect(cx),
+            RepairPhase::Fetching { .. } => self.fetch(cx),
+            RepairPhase::Reporting => self.send_report(cx),
         }
     }
 
     /// Delivers the decided messages of all survivors, including this member, once the decision is
     /// complete or has timed out. Returns whether the agreement covers all survivors.
-    pub(super) fn deliver_survivor_cuts(&mut self, run: &mut Run, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn deliver_survivor_cuts(
+        &mut self,
+        run: &mut ActiveRepair,
+        cx: &mut Cx<'_>,
+    ) -> bool {
         let Some(synchrony) = &mut run.synchrony else { return true };
         let mut agreed = synchrony.decided.is_some();
         let cuts = synchrony.decided.take().unwrap_or_default();
@@ -303,14 +309,14 @@ impl ReliableMulticast {
             cuts.iter().any(|(m, cut)| run.view.contains(*m) && !cx.is_member(*m) && cut.upto != 0);
         let of_survivors = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));
         if agreed {
-            self.repair.together = Some((run.view.id, of_survivors.collect()));
+            self.repair.survivor_cuts = Some((run.view.id, of_survivors.collect()));
         }
         agreed && all && !skipped_messages
     }
 
     /// Opens the gate after a view is installed: delivers the held multicasts of others and sends
     /// this member's own.
-    pub(in super::super) fn thaw(&mut self, cx: &mut Cx<'_>) {
+    pub(in super::super) fn release_held_multicasts(&mut self, cx: &mut Cx<'_>) {
         let Gate::Closed(waiting) = core::mem::take(&mut self.repair.gate) else { return };
         for (m, sender) in &mut self.senders {
             let (mut batch, mut early) = (Batch::new(*m, true, false), Batch::new(*m, true, true));
@@ -334,7 +340,7 @@ impl ReliableMulticast {
             cx.deliver_up(batch);
         }
         for mut msg in waiting {
-            self.number(&mut msg, cx);
+            self.assign_seqno(&mut msg, cx);
             cx.send_down(msg);
         }
         self.watch_own_window(cx);

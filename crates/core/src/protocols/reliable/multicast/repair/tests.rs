@@ -1,10 +1,11 @@
-//! Tests of the tail repair wire format, malformed input, and the distribution of decisions.
+//! Tests of tail repair (agreement on the last multicasts of departed members): its wire format,
+//! malformed input, and the distribution of decisions.
 
-use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Own, Report};
+use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Report, SenderState};
 use super::ranges::Ranges;
 use super::*;
 use crate::protocols::reliable::Nakack2Config;
-use crate::testing::solo::{Probe, Solo};
+use crate::testing::test_stack::{Probe, TestStack};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Decode, Encode, Header, ProtId};
 use crate::{Event, FlushEvent, MembershipEvent, Message, Protocol, Query};
@@ -39,7 +40,7 @@ fn report_and_commit_round_trip() {
 
 #[test]
 fn report_with_own_state_round_trips() {
-    let own = Own { sent: 7, with: [0, 1, 3].into_iter().collect() };
+    let own = SenderState { sent: 7, with: [0, 1, 3].into_iter().collect() };
     let whole = Report { own: Some(own), ..report() };
     let bytes = whole.to_bytes();
     assert_eq!(Report::from_bytes(bytes.clone()), Ok(whole));
@@ -87,12 +88,12 @@ fn view(n: u64, creator: u64, members: &[u64]) -> Arc<View> {
 }
 
 /// Returns member 2 of the view {1, 2, 3, 9}, after it has received one message from member 9.
-fn member_two() -> Solo {
+fn member_two() -> TestStack {
     let layers: [Box<dyn Protocol>; 2] = [
         Box::new(ReliableMulticast::new(Nakack2Config::default())),
         Box::new(Probe(Arc::default())),
     ];
-    let mut s = Solo::topped(2, survivor(2), layers.into());
+    let mut s = TestStack::without_top_probe(2, survivor(2), layers.into());
     s.install(view(1, 1, &[1, 2, 3, 9]));
     s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     let header = Header::NakAck(NakAckHeader::Msg(1));
@@ -101,13 +102,13 @@ fn member_two() -> Solo {
     s
 }
 
-fn from(s: &mut Solo, n: u64, mut m: crate::wire::Message) {
+fn from(s: &mut TestStack, n: u64, mut m: crate::wire::Message) {
     m.src = Some(survivor(n).into());
     s.arrive(n, m);
 }
 
 /// Delivers a report from member 3 that it has no messages of member 9.
-fn report_empty_tail(s: &mut Solo, about: &View) {
+fn report_empty_tail(s: &mut TestStack, about: &View) {
     let (missing, ahead) = (Ranges::default(), Ranges::default());
     let nothing =
         Holding { of: survivor(9), low: 0, delivered: 0, received: 0, missing, ahead, cut: None };
@@ -115,7 +116,7 @@ fn report_empty_tail(s: &mut Solo, about: &View) {
     from(s, 3, payload::report(survivor(2), about.id, &report));
 }
 
-fn decisions(s: &mut Solo) -> Vec<Commit> {
+fn decisions(s: &mut TestStack) -> Vec<Commit> {
     let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
     repairs
         .filter_map(|m| match payload::read(&m) {
@@ -138,7 +139,7 @@ fn decision_is_sent_for_the_same_view() {
 }
 
 #[test]
-fn decision_is_not_sent_for_a_view_of_another_partition() {
+fn repair_decision_is_not_sent_for_another_partitions_view() {
     let mut s = member_two();
     let pending = view(2, 2, &[2, 3]);
     s.event_down(Event::Flush(FlushEvent::Freeze {
@@ -216,7 +217,7 @@ fn sole_survivor_forgets_undecided_tails() {
 
 #[test]
 fn merge_boundary_round_trips_and_rejects_malformed_input() {
-    let view = crate::testing::solo::view(7, &[1, 2]);
+    let view = crate::testing::test_stack::view(7, &[1, 2]);
     for is_request in [false, true] {
         let boundary = Boundary { last: 258, is_request };
         let mut m = crate::Message::from(payload::boundary(view.members[1], view.id, boundary));

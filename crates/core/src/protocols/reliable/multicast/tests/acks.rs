@@ -13,15 +13,15 @@ fn config() -> Nakack4Config {
     Nakack4Config { capacity: 8, ack_threshold: 2, use_mcast_xmit: false, ..Default::default() }
 }
 
-fn new_member(me: u64, all: &[u64], config: Nakack4Config) -> Solo {
+fn new_member(me: u64, all: &[u64], config: Nakack4Config) -> TestStack {
     let layer = Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>;
-    let mut s = Solo::new(me, [layer].into());
+    let mut s = TestStack::new(me, [layer].into());
     s.install(view(1, all));
     s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
 }
 
-fn new_group(all: &[u64]) -> Vec<Solo> {
+fn new_group(all: &[u64]) -> Vec<TestStack> {
     all.iter().map(|m| new_member(*m, all, config())).collect()
 }
 
@@ -58,7 +58,7 @@ fn ack(n: i64) -> wire::Message {
 }
 
 /// Returns the receipts for the messages delivered to `s` since the last call.
-fn take_receipts(s: &mut Solo) -> Vec<Consumed> {
+fn take_receipts(s: &mut TestStack) -> Vec<Consumed> {
     let given = |ev| match ev {
         AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
@@ -66,18 +66,18 @@ fn take_receipts(s: &mut Solo) -> Vec<Consumed> {
     s.app_events().into_iter().flat_map(given).collect()
 }
 
-fn consume(s: &mut Solo, receipts: Vec<Consumed>) {
+fn consume(s: &mut TestStack, receipts: Vec<Consumed>) {
     s.stack.submit(s.now, Command::Consumed(receipts));
 }
 
-fn consume_all(s: &mut Solo) {
+fn consume_all(s: &mut TestStack) {
     let all = take_receipts(s);
     consume(s, all);
 }
 
 /// Returns member 1 of a group of two, after it has sent `n` multicasts and consumed their
 /// loopback.
-fn sender(n: i64) -> Solo {
+fn sender(n: i64) -> TestStack {
     let mut a = new_member(1, &[1, 2], config());
     for i in 1..=n {
         a.send(text(&i.to_string()), Some(OpId(i as u64)));
@@ -86,7 +86,7 @@ fn sender(n: i64) -> Solo {
     a
 }
 
-fn send_capacity(s: &Solo) -> SendCapacity {
+fn send_capacity(s: &TestStack) -> SendCapacity {
     match s.ask(|reply| Query::SendCapacity { dest: None, oob: false, bytes: 1, reply }) {
         Some(r) => r,
         other => panic!("{other:?}"),
@@ -400,7 +400,7 @@ fn ack_suspension_expires() {
 fn rgroups_members_also_limit_window_bytes() {
     let config = Nakack4Config { capacity_bytes: ByteSize(1000), ..config() };
     let layer = Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>;
-    let mut a = Solo::topped(
+    let mut a = TestStack::without_top_probe(
         1,
         tagged(1),
         [layer, Box::new(crate::protocols::admission::Admission::new(Default::default()))].into(),
@@ -438,7 +438,7 @@ fn messages_without_loopback_count_as_consumed() {
 #[test]
 fn joining_member_acknowledges_from_its_digest() {
     let layer = Box::new(ReliableMulticast::new(config())) as Box<dyn Protocol>;
-    let mut b = Solo::new(2, [layer].into());
+    let mut b = TestStack::new(2, [layer].into());
     b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (2, 0, 0)]))));
     b.install(view(2, &[1, 2]));
     b.event_down(Event::Membership(MembershipEvent::BecomeServer));

@@ -1,10 +1,10 @@
-//! R07, R08, R09: how joins, leaves, rejoins and merges create and position windows.
+//! How joins, leaves, rejoins and merges create and position windows (R07, R08, R09).
 
 use super::*;
 use crate::{MembershipEvent, StabilityEvent};
 
-fn newcomer(me: u64) -> Solo {
-    Solo::new(me, [Box::new(ReliableMulticast::new(tcp())) as Box<dyn Protocol>].into())
+fn newcomer(me: u64) -> TestStack {
+    TestStack::new(me, [Box::new(ReliableMulticast::new(tcp())) as Box<dyn Protocol>].into())
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn pending_view_creates_windows_for_joining_members() {
 
 #[test]
 fn non_member_multicasts_are_requested_after_its_join() {
-    let mut g: Vec<Solo> = [member(2, &[1, 2], tcp()), member(3, &[1, 2, 3], tcp())].into();
+    let mut g: Vec<TestStack> = [member(2, &[1, 2], tcp()), member(3, &[1, 2, 3], tcp())].into();
     for n in 1..=10 {
         g[1].send(text(&n.to_string()), None);
     }
@@ -135,7 +135,7 @@ fn merge_digest_only_advances_receive_windows() {
 }
 
 #[test]
-fn sent_so_far_opens_gaps_without_moving_the_window() {
+fn reported_last_seqno_opens_gaps_without_moving_the_window() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
     b.event_down(Event::Stability(StabilityEvent::HighestSent(pairs(&[(1, 4, 4), (3, 9, 9)]))));

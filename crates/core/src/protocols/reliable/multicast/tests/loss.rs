@@ -1,4 +1,4 @@
-//! R01, R05, S1-3, S1-4: lost messages are recovered in time, after which traffic stops.
+//! Lost messages are recovered in time, after which traffic stops (R01, R05, S1-3, S1-4).
 
 use super::*;
 use crate::{AckEvent, MembershipEvent, StabilityEvent};
@@ -41,13 +41,13 @@ fn last_message_survives_two_lost_announcements() {
 }
 
 /// Like [`group`], but with rgroups members, which support delivery confirmation.
-fn tagged_group(n: u64) -> Vec<Solo> {
+fn tagged_group(n: u64) -> Vec<TestStack> {
     let ids: Vec<Uuid> = (1..=n).map(crate::testing::cluster::tagged).collect();
     let view = alloc::sync::Arc::new(crate::View::new(1, ids[0], ids.clone()));
     let member = |(seed, local): (u64, &Uuid)| {
         let layer: Box<dyn Protocol> = Box::new(ReliableMulticast::new(tcp()));
-        let probe = Box::new(crate::testing::solo::Probe(Default::default()));
-        let mut s = Solo::topped(seed, *local, [layer, probe].into());
+        let probe = Box::new(crate::testing::test_stack::Probe(Default::default()));
+        let mut s = TestStack::without_top_probe(seed, *local, [layer, probe].into());
         s.install(view.clone());
         s.event_down(Event::Membership(MembershipEvent::BecomeServer));
         s
@@ -75,7 +75,7 @@ fn overdue_response_triggers_an_announcement() {
     assert_eq!(delivered_texts(&mut g[1]), ["x"]);
 }
 
-fn assert_quiet(g: &mut [Solo]) {
+fn assert_quiet(g: &mut [TestStack]) {
     let mut later = 0;
     pass_time(g, ROUND * 10, |_, _, _| {
         later += 1;
@@ -215,7 +215,7 @@ fn stability_reveals_a_lost_last_message_one_round_later() {
 }
 
 #[test]
-fn reordering_causes_no_requests() {
+fn reordering_causes_no_retransmission_requests() {
     let all = [1, 2];
     let mut b = member(2, &all, tcp());
     let mut rng = crate::Rng::new(3);
@@ -236,7 +236,7 @@ fn reordering_causes_no_requests() {
 
 /// One packet may contain any number of requests, each for thousands of messages.
 #[test]
-fn retransmissions_per_turn_are_bounded() {
+fn retransmissions_per_event_loop_iteration_are_bounded() {
     let mut a = member(1, &[1, 2], tcp());
     const KEPT: i64 = 1000;
     for _ in 0..KEPT {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::stack::query::WindowGauge;
-use crate::testing::solo::{Solo, exchange, id, pass_time, view};
+use crate::testing::test_stack::{TestStack, exchange, id, pass_time, view};
 use crate::types::attributes::{Attributes, ByteSize};
 use crate::wire::{Address, Body, ProtId, SeqnoPair};
 use crate::{AppEvent, Digest, DropReason, Duration, MembershipEvent, Time, wire};
@@ -24,15 +24,15 @@ fn tcp() -> Nakack2Config {
 }
 
 /// Returns member `me` of the group `all`, ready to receive.
-fn member(me: u64, all: &[u64], config: Nakack2Config) -> Solo {
+fn member(me: u64, all: &[u64], config: Nakack2Config) -> TestStack {
     let mut s =
-        Solo::new(me, [Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>].into());
+        TestStack::new(me, [Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>].into());
     s.install(view(1, all));
     s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
 }
 
-fn group(all: &[u64], config: &Nakack2Config) -> Vec<Solo> {
+fn group(all: &[u64], config: &Nakack2Config) -> Vec<TestStack> {
     all.iter().map(|m| member(*m, all, config.clone())).collect()
 }
 
@@ -44,7 +44,7 @@ fn oob(s: &str) -> wire::Message {
     text(s).with_flags(Flags::OOB)
 }
 
-fn delivered_texts(s: &mut Solo) -> Vec<String> {
+fn delivered_texts(s: &mut TestStack) -> Vec<String> {
     s.delivered().into_iter().map(|(_, b)| String::from_utf8_lossy(&b).into_owned()).collect()
 }
 
@@ -63,7 +63,7 @@ fn number(m: &wire::Message) -> Option<i64> {
     }
 }
 
-fn gauge(s: &Solo, name: &str) -> u64 {
+fn gauge(s: &TestStack, name: &str) -> u64 {
     let mut found = None;
     s.stack.inspect(&mut |_, n, v| {
         if n == name {
@@ -80,7 +80,7 @@ fn pairs(list: &[(u64, i64, i64)]) -> Digest {
     list.iter().map(pair).collect()
 }
 
-fn windows(s: &Solo, of: u64) -> WindowGauge {
+fn windows(s: &TestStack, of: u64) -> WindowGauge {
     let Some(all) = s.ask(|reply| Query::Windows(reply)) else { panic!("no windows") };
     *all.iter().find(|w| w.peer == id(of)).expect("the member has a window")
 }

@@ -1,4 +1,4 @@
-//! R04, R12, R19: exactly-once delivery on every path, with ordering only among regular messages.
+//! Exactly-once delivery on every path, with ordering only among regular messages (R04, R12, R19).
 
 use super::*;
 use crate::protocols::faults::{Discard, DiscardConfig};
@@ -98,7 +98,7 @@ fn lost_loopback_is_delivered_from_the_window() {
     let config = DiscardConfig { up: 1.0, excludes_self: false, ..DiscardConfig::default() };
     let layers: [Box<dyn Protocol>; 2] =
         [Box::new(Discard::new(config)), Box::new(ReliableMulticast::new(tcp()))];
-    let mut a = Solo::new(1, layers.into());
+    let mut a = TestStack::new(1, layers.into());
     a.install(view(1, &[1, 2]));
     a.event_down(Event::Membership(MembershipEvent::BecomeServer));
     a.send(text("x"), None);

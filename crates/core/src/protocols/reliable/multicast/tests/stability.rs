@@ -1,4 +1,4 @@
-//! S0-21, S0-22, G1: members retain exactly the messages that are not stable.
+//! Members retain exactly the messages that are not stable (S0-21, S0-22, G1).
 
 use super::*;
 use crate::StabilityEvent;

@@ -8,12 +8,12 @@ fn config() -> Unicast4Config {
     Unicast4Config { capacity: 4, ack_threshold: 2, ..Default::default() }
 }
 
-fn new_non_member(me: u64) -> Solo {
+fn new_non_member(me: u64) -> TestStack {
     let layer = ReliableUnicast::new(config());
-    Solo::new(me, [Box::new(layer) as Box<dyn Protocol>].into())
+    TestStack::new(me, [Box::new(layer) as Box<dyn Protocol>].into())
 }
 
-fn new_group(all: &[u64]) -> Vec<Solo> {
+fn new_group(all: &[u64]) -> Vec<TestStack> {
     let v = view(1, all);
     let member = |m: &u64| {
         let mut s = new_non_member(*m);
@@ -53,7 +53,7 @@ fn acks(sent: &[wire::Message]) -> Vec<i64> {
     sent.iter().filter_map(ack).collect()
 }
 
-fn take_receipts(s: &mut Solo) -> Vec<Consumed> {
+fn take_receipts(s: &mut TestStack) -> Vec<Consumed> {
     let given = |ev| match ev {
         AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
@@ -61,12 +61,12 @@ fn take_receipts(s: &mut Solo) -> Vec<Consumed> {
     s.app_events().into_iter().flat_map(given).collect()
 }
 
-fn consume(s: &mut Solo, receipts: Vec<Consumed>) {
+fn consume(s: &mut TestStack, receipts: Vec<Consumed>) {
     s.stack.submit(s.now, Command::Consumed(receipts));
 }
 
 /// Returns member 1 after it has sent `n` messages to member 2 without an acknowledgement.
-fn sender(n: u64) -> Solo {
+fn sender(n: u64) -> TestStack {
     let mut a = new_group(&[1, 2, 3]).remove(0);
     for i in 1..=n {
         a.send(text(2, &i.to_string()), Some(OpId(i)));
@@ -75,7 +75,7 @@ fn sender(n: u64) -> Solo {
 }
 
 /// Returns member 2 after it has received `n` messages from member 1.
-fn receiver(n: i64) -> Solo {
+fn receiver(n: i64) -> TestStack {
     let mut b = new_group(&[1, 2]).remove(1);
     for i in 1..=n {
         b.arrive(1, data4(2, &i.to_string(), i, 0));

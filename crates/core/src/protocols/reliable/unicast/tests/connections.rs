@@ -1,10 +1,10 @@
-//! R07, R17, R18, B04: opening, replacing and closing connections.
+//! Opening, replacing and closing connections (R07, R17, R18, B04).
 
 use super::*;
 
 #[test]
 fn a_connection_works_before_there_is_a_view() {
-    let mut g: Vec<Solo> = [non_member(1), non_member(2)].into();
+    let mut g: Vec<TestStack> = [non_member(1), non_member(2)].into();
     g[0].send(text(2, "join"), None);
     pass_time(&mut g, ROUND * 3, lose_first(1, |m| number(m).is_some()));
     assert_eq!(delivered_texts(&mut g[1]), ["join"]);

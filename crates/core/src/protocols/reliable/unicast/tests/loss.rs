@@ -1,9 +1,9 @@
-//! R01, R05: recovery from the loss of first, middle and last messages, acknowledgements and
-//! requests, after which traffic stops.
+//! Recovery from the loss of first, middle and last messages, acknowledgements and requests, after
+//! which traffic stops (R01, R05).
 
 use super::*;
 
-fn send(g: &mut [Solo], n: u32) {
+fn send(g: &mut [TestStack], n: u32) {
     for i in 1..=n {
         g[0].send(text(2, &i.to_string()), None);
     }
@@ -30,7 +30,7 @@ fn lost_first_message_is_requested() {
 }
 
 #[test]
-fn the_only_message_is_repeated_if_it_is_lost() {
+fn single_lost_unicast_is_retransmitted() {
     let mut g = group(&[1, 2]);
     send(&mut g, 1);
     pass_time(&mut g, ROUND * 2, lose_first(1, |m| number(m).is_some()));

@@ -1,7 +1,7 @@
 //! Tests of reliable unicast between minimal stacks.
 
 use super::*;
-use crate::testing::solo::{Solo, exchange, id, pass_time, view};
+use crate::testing::test_stack::{TestStack, exchange, id, pass_time, view};
 use crate::{DropReason, Trace};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -15,12 +15,12 @@ const MS: Duration = Duration::from_millis(1);
 const ROUND: Duration = Duration::from_millis(500);
 
 /// Returns a stack that has not installed a view.
-fn non_member(me: u64) -> Solo {
+fn non_member(me: u64) -> TestStack {
     let layer = ReliableUnicast::new(Unicast3Config::default());
-    Solo::new(me, [Box::new(layer) as Box<dyn Protocol>].into())
+    TestStack::new(me, [Box::new(layer) as Box<dyn Protocol>].into())
 }
 
-fn group(all: &[u64]) -> Vec<Solo> {
+fn group(all: &[u64]) -> Vec<TestStack> {
     let v = view(1, all);
     let member = |m: &u64| {
         let mut s = non_member(*m);
@@ -39,7 +39,7 @@ fn data(m: wire::Message, seqno: i64, conn_id: i16, first: bool) -> wire::Messag
     m.with_header(ProtId::UNICAST3, Header::Unicast(header))
 }
 
-fn delivered_texts(s: &mut Solo) -> Vec<String> {
+fn delivered_texts(s: &mut TestStack) -> Vec<String> {
     s.delivered().into_iter().map(|(_, b)| String::from_utf8_lossy(&b).into_owned()).collect()
 }
 
@@ -61,7 +61,7 @@ fn is_ack(m: &wire::Message) -> bool {
     matches!(unicast(m), Some(UnicastHeader::Ack { .. }))
 }
 
-fn gauge(s: &Solo, name: &str) -> u64 {
+fn gauge(s: &TestStack, name: &str) -> u64 {
     let mut found = None;
     s.stack.inspect(&mut |_, n, v| {
         if n == name {
@@ -84,7 +84,7 @@ fn lose_first(
 }
 
 /// Advances time by `d` and returns the number of messages exchanged.
-fn traffic(g: &mut [Solo], d: Duration) -> u32 {
+fn traffic(g: &mut [TestStack], d: Duration) -> u32 {
     let mut seen = 0;
     pass_time(g, d, |_, _, _| {
         seen += 1;
@@ -94,7 +94,7 @@ fn traffic(g: &mut [Solo], d: Duration) -> u32 {
 }
 
 /// Sends a message from `s` to `to` and returns its connection id.
-fn conn_of_next(s: &mut Solo, to: u64) -> i16 {
+fn conn_of_next(s: &mut TestStack, to: u64) -> i16 {
     s.sent();
     s.send(text(to, "?"), None);
     let sent = s.sent();

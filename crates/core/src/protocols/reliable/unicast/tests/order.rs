@@ -1,5 +1,5 @@
-//! R04 and C9: exactly-once delivery, in order for regular messages and immediate for out-of-band
-//! ones.
+//! Exactly-once delivery, in order for regular messages and immediate for out-of-band ones (R04,
+//! C9).
 
 use super::*;
 

@@ -12,7 +12,7 @@ const MAX_SETS: usize = 64;
 
 /// The last warning for each set of blocking members.
 #[derive(Debug, Default)]
-pub(super) struct Waits {
+pub(super) struct BlockedWarnings {
     logged: BTreeMap<Vec<Address>, Logged>,
 }
 
@@ -23,10 +23,10 @@ struct Logged {
     suppressed: u64,
 }
 
-impl Waits {
+impl BlockedWarnings {
     /// Records a send that is blocked by the members `by`. If it should be logged now, returns the
     /// number of suppressed warnings and the time since the last logged one.
-    pub(super) fn note(&mut self, now: Time, by: &[Address]) -> Option<(u64, Duration)> {
+    pub(super) fn record(&mut self, now: Time, by: &[Address]) -> Option<(u64, Duration)> {
         let mut by = by.to_vec();
         by.sort_unstable();
         if let Some(logged) = self.logged.get_mut(&by) {
@@ -58,21 +58,21 @@ mod tests {
 
     #[test]
     fn blocked_warnings_are_logged_once_a_minute() {
-        let mut w = Waits::default();
+        let mut w = BlockedWarnings::default();
         let (b, c) = (Address(Uuid::new(1, 2)), Address(Uuid::new(1, 3)));
-        assert_eq!(w.note(at(0), &[b, c]), Some((0, Duration::ZERO)));
-        assert_eq!(w.note(at(5), &[c, b]), None);
-        assert_eq!(w.note(at(10), &[b]), Some((0, Duration::ZERO)), "a different set");
-        assert_eq!(w.note(at(59), &[b, c]), None);
-        assert_eq!(w.note(at(65), &[b, c]), Some((2, Duration::from_secs(65))));
-        assert_eq!(w.note(at(70), &[b, c]), None);
+        assert_eq!(w.record(at(0), &[b, c]), Some((0, Duration::ZERO)));
+        assert_eq!(w.record(at(5), &[c, b]), None);
+        assert_eq!(w.record(at(10), &[b]), Some((0, Duration::ZERO)), "a different set");
+        assert_eq!(w.record(at(59), &[b, c]), None);
+        assert_eq!(w.record(at(65), &[b, c]), Some((2, Duration::from_secs(65))));
+        assert_eq!(w.record(at(70), &[b, c]), None);
     }
 
     #[test]
     fn history_is_bounded() {
-        let mut w = Waits::default();
+        let mut w = BlockedWarnings::default();
         for n in 0..1_000 {
-            assert!(w.note(at(0), &[Address(Uuid::new(n, 1))]).is_some());
+            assert!(w.record(at(0), &[Address(Uuid::new(n, 1))]).is_some());
         }
         assert_eq!(w.logged.len(), MAX_SETS);
     }

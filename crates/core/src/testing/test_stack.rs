@@ -29,9 +29,9 @@ pub(crate) fn view(n: u64, members: &[u64]) -> Arc<View> {
 /// A stub transport. It sends each message as one frame, delivers each received frame as one batch
 /// per class, and loops multicasts back.
 #[derive(Debug)]
-pub(crate) struct Floor;
+pub(crate) struct StubTransport;
 
-impl Protocol for Floor {
+impl Protocol for StubTransport {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, ..Interests::default() };
         let (provides, needs_below, needs_above) = (&[][..], &[][..], &[][..]);
@@ -107,8 +107,8 @@ impl Protocol for Probe {
     }
 }
 
-/// A test stack: [`Floor`], a probe, the layers under test, and another probe.
-pub(crate) struct Solo {
+/// A test stack: [`StubTransport`], a probe, the layers under test, and another probe.
+pub(crate) struct TestStack {
     pub(crate) stack: Stack,
     pub(crate) now: Time,
     /// Events seen below the layers under test.
@@ -118,22 +118,24 @@ pub(crate) struct Solo {
     top: usize,
 }
 
-impl Solo {
+impl TestStack {
     /// Starts member `id(me)` of cluster "test" with these layers, bottom first.
     pub(crate) fn new(me: u64, layers: Vec<Box<dyn Protocol>>) -> Self {
         let (below, above) = (Arc::default(), Arc::default());
         let mut all: Vec<Box<dyn Protocol>> =
-            [Box::new(Floor) as Box<dyn Protocol>, Box::new(Probe(Arc::clone(&below)))].into();
+            [Box::new(StubTransport) as Box<dyn Protocol>, Box::new(Probe(Arc::clone(&below)))]
+                .into();
         all.extend(layers);
         all.push(Box::new(Probe(Arc::clone(&above))));
         Self::start(me, id(me), all, below, above)
     }
 
     /// Starts member `local` without an upper probe, so that the last of `layers` is the top layer.
-    pub(crate) fn topped(me: u64, local: Uuid, layers: Vec<Box<dyn Protocol>>) -> Self {
+    pub(crate) fn without_top_probe(me: u64, local: Uuid, layers: Vec<Box<dyn Protocol>>) -> Self {
         let below = Arc::default();
         let mut all: Vec<Box<dyn Protocol>> =
-            [Box::new(Floor) as Box<dyn Protocol>, Box::new(Probe(Arc::clone(&below)))].into();
+            [Box::new(StubTransport) as Box<dyn Protocol>, Box::new(Probe(Arc::clone(&below)))]
+                .into();
         all.extend(layers);
         Self::start(me, local, all, below, Arc::default())
     }
@@ -212,7 +214,7 @@ impl Solo {
         self.stack.receive(self.now, NetEvent::Frame { frame, from: None });
     }
 
-    /// Advances time by `d`, running a turn whenever a timer is due.
+    /// Advances time by `d`, running a turn (one event-loop iteration) whenever a timer is due.
     pub(crate) fn run(&mut self, d: Duration) {
         let end = self.now + d;
         self.stack.end_turn(self.now);
@@ -262,7 +264,7 @@ impl Solo {
 /// Exchanges messages between the members without delay until none is left. Drops those for which
 /// `lose(from, to, message)` returns `true`.
 pub(crate) fn exchange(
-    members: &mut [Solo],
+    members: &mut [TestStack],
     mut lose: impl FnMut(Uuid, Uuid, &wire::Message) -> bool,
 ) {
     for _ in 0..1000 {
@@ -292,7 +294,7 @@ pub(crate) fn exchange(
 
 /// Advances the time of all members by `d`, exchanging messages whenever a timer is due.
 pub(crate) fn pass_time(
-    members: &mut [Solo],
+    members: &mut [TestStack],
     d: Duration,
     mut lose: impl FnMut(Uuid, Uuid, &wire::Message) -> bool,
 ) {

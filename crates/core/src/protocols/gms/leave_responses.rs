@@ -11,14 +11,14 @@ use alloc::vec::Vec;
 
 /// Unacknowledged leave responses. JGroups members do not acknowledge and are not tracked.
 #[derive(Debug, Default)]
-pub(super) struct Dismissals {
+pub(super) struct LeaveResponses {
     /// Leavers that were sent a response, each with the latest time at which it stops waiting.
     unacknowledged: BTreeMap<Uuid, Time>,
     /// Members of the view that have received a response, possibly from another member.
     acknowledged: BTreeSet<Uuid>,
 }
 
-impl Dismissals {
+impl LeaveResponses {
     /// Records a response to `leaver`, which waits for one until `waits_until`.
     pub(super) fn responded(&mut self, leaver: Uuid, waits_until: Time) {
         if capabilities::is_rgroups(leaver) && !self.acknowledged.contains(&leaver) {

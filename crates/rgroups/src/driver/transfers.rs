@@ -1,0 +1,106 @@
+//! Tracks the state transfers in which this member is the requester or the provider.
+
+use crate::driver::event_queue::Item;
+use crate::driver::shared::Shared;
+use crate::driver::state::{ChunkQueue, Fetched, SendProgress, TransferMode, fetch_from_socket};
+use bytes::Bytes;
+use rgroups_core::{AppEvent, OpId};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+/// The active state transfers of one member.
+#[derive(Debug, Default)]
+pub(crate) struct StateTransfers {
+    fetches: HashMap<OpId, Arc<ChunkQueue>>,
+    /// States that their readers have reassembled, held until the stack reports their position in
+    /// the event stream.
+    assembled: HashMap<OpId, Bytes>,
+    fetched: Vec<(Arc<ChunkQueue>, Fetched)>,
+    send_progress: HashMap<u64, Weak<SendProgress>>,
+}
+
+impl StateTransfers {
+    pub(crate) fn fetch(&mut self, op: OpId, chunk_queue: Arc<ChunkQueue>) {
+        self.fetches.insert(op, chunk_queue);
+    }
+
+    pub(crate) fn store_assembled(&mut self, op: OpId, assembled: Option<Bytes>) {
+        if let Some(assembled) = assembled {
+            self.assembled.insert(op, assembled);
+        }
+    }
+
+    pub(crate) fn provide(&mut self, request: u64, progress: &Arc<SendProgress>) {
+        self.send_progress.retain(|_, progress| progress.strong_count() > 0);
+        self.send_progress.insert(request, Arc::downgrade(progress));
+    }
+
+    /// Handles a state transfer event of the stack. Returns the item to add to the event queue, if
+    /// any.
+    pub(crate) fn handle_event(&mut self, shared: &Arc<Shared>, ev: AppEvent) -> Option<Item> {
+        match ev {
+            AppEvent::StateBegins { op, attempt, provider, socket } => {
+                let chunk_queue = self.fetches.get(&op)?;
+                chunk_queue.begin_attempt(attempt, provider);
+                if let (TransferMode::Socket(settings), Some(at)) = (&shared.transfer_mode, socket)
+                {
+                    fetch_from_socket(shared, chunk_queue, settings, (op, attempt), at);
+                }
+            }
+            AppEvent::StatePart { op, bytes } => self.fetches.get(&op)?.push_chunk(bytes),
+            AppEvent::StateEnds { op } => {
+                let chunk_queue = self.fetches.get(&op)?;
+                // With STATE_SOCK, the reader detects the end from the connection's EOF.
+                if let TransferMode::Parts { .. } | TransferMode::Whole = shared.transfer_mode {
+                    chunk_queue.push_end();
+                }
+            }
+            AppEvent::StateFetched { op, result } => return self.fetched(shared, op, result),
+            AppEvent::StateSent { request, bytes } => self.progress(request)?.record_sent(bytes),
+            AppEvent::StateAbandoned { request, why } => self.progress(request)?.abort(why),
+            _ => {}
+        }
+        None
+    }
+
+    fn progress(&self, request: u64) -> Option<Arc<SendProgress>> {
+        self.send_progress.get(&request)?.upgrade()
+    }
+
+    /// Completes a fetch. On success, records the cut (the multicasts that the state includes), so
+    /// that the event reader skips those that are still unread.
+    fn fetched(&mut self, shared: &Shared, op: OpId, result: Fetched) -> Option<Item> {
+        let reassembled = self.assembled.remove(&op);
+        let item = match &result {
+            Ok(Some(f)) => {
+                let cut = shared.cuts.add(f.contains.clone());
+                let in_one_message = matches!(shared.transfer_mode, TransferMode::Whole);
+                let unchunked = in_one_message.then(|| f.state.clone().unwrap_or_default());
+                Some(Item::State { cut, bytes: reassembled.or(unchunked) })
+            }
+            Ok(None) | Err(_) => None,
+        };
+        if let Some(chunk_queue) = self.fetches.remove(&op) {
+            self.fetched.push((chunk_queue, result));
+        }
+        item
+    }
+
+    /// Notifies the callers of completed fetches.
+    pub(crate) fn reply(&mut self) {
+        for (chunk_queue, fetched) in self.fetched.drain(..) {
+            chunk_queue.close(fetched);
+        }
+    }
+
+    /// Ends all transfers, so that no caller waits forever.
+    pub(crate) fn close(&mut self) {
+        self.reply();
+        self.fetches.drain().for_each(|(_, chunk_queue)| chunk_queue.shut());
+        for (_, progress) in self.send_progress.drain() {
+            if let Some(progress) = progress.upgrade() {
+                progress.abort("the channel is closed".into());
+            }
+        }
+    }
+}
