@@ -105,15 +105,13 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
     row(
         "D06",
         "configured hosts that are down cost no time, and hosts that start later are discovered",
-        Partial(
-            &[
-                "tcp_discovery_ends_when_all_hosts_refuse_connections",
-                "discovery_ends_when_all_addresses_refuse_connections",
-                "tcpping_probes_port_range_except_own_port",
-                "view_announcement_uses_discovery_without_multicast",
-            ],
-            "host names are resolved once at startup, where an unknown name is an error",
-        ),
+        Full(&[
+            "tcp_discovery_ends_when_all_hosts_refuse_connections",
+            "discovery_ends_when_all_addresses_refuse_connections",
+            "tcpping_probes_port_range_except_own_port",
+            "view_announcement_uses_discovery_without_multicast",
+            "name_that_is_unknown_at_start_is_resolved_again",
+        ]),
     ),
 ];
 

@@ -276,6 +276,23 @@ impl Cx<'_> {
         *msg = Message::default();
     }
 
+    /// Drops the incoming messages for which `keep` returns `false`, and returns their credit. A
+    /// synchronous send that covers a dropped message reports this member as failed.
+    pub fn retain(
+        &mut self,
+        batch: &mut Batch,
+        mut keep: impl FnMut(&mut Message, &mut Self) -> bool,
+    ) {
+        let src = batch.src;
+        batch.retain(|message| {
+            let kept = keep(message, self);
+            if !kept {
+                self.mark_dropped(src, message.receipt);
+            }
+            kept
+        });
+    }
+
     /// Returns the credit of a received message that the application will not see.
     pub(crate) fn mark_dropped(&mut self, from: Uuid, receipt: Receipt) {
         if receipt != Receipt::default() {

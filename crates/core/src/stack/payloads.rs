@@ -25,13 +25,7 @@ pub(super) fn down(layer: &mut dyn Protocol, m: &mut Message, cx: &mut Cx<'_>) -
 
 pub(super) fn up(layer: &mut dyn Protocol, batch: &mut Batch, cx: &mut Cx<'_>) {
     let src = batch.src;
-    batch.retain(|m| {
-        let keep = visit(layer, Dir::Up, src, m, cx) == Flow::Pass;
-        if !keep {
-            cx.mark_dropped(src, m.receipt);
-        }
-        keep
-    });
+    cx.retain(batch, |m, cx| visit(layer, Dir::Up, src, m, cx) == Flow::Pass);
 }
 
 /// A payload that the layer dropped or resized.

@@ -144,8 +144,8 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
         Flow::Pass
     }
 
-    /// Handles messages going up. The layer removes those that must not travel on; an empty batch
-    /// stops here.
+    /// Handles messages going up. Use [`Cx::retain`] to drop some of them; an empty batch stops
+    /// here.
     fn up(&mut self, _batch: &mut Batch, _cx: &mut Cx<'_>) {}
 
     /// Handles a run (consecutive multicasts processed as a unit) going down. Implement it to avoid
@@ -166,8 +166,9 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
     /// [`Interests::payloads`]. Unlike [`Protocol::down`] and [`Protocol::up`], it keeps message
     /// runs intact. It sees the traffic of the layers above, too, so put such a layer on top.
     ///
-    /// [`Flow::Stop`] drops the message. Its credit is returned, and a synchronous send that covers
-    /// it reports the member as failed.
+    /// [`Flow::Stop`] drops the message. The credit of an incoming message is returned, and a
+    /// synchronous send that covers it reports the member as failed. An outgoing message is never
+    /// sent, but its `send` may already have succeeded, and later flushes do not cover it.
     fn on_payload(
         &mut self,
         _dir: Dir,

@@ -161,7 +161,7 @@ plain_values! {
     u64 => "a number",
     f64 => "a fraction, such as 0.4",
     SocketAddr => "an address with port, such as 127.0.0.1:7800",
-    core::net::IpAddr => "an address, such as 127.0.0.1",
+    core::net::IpAddr => "an IP address or a resolvable host name",
 }
 
 impl<T: AttrValue> AttrValue for Option<T> {

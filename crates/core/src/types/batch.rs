@@ -123,8 +123,8 @@ impl Batch {
     }
 
     /// Keeps only the messages for which `keep` returns `true`. Upper layers never see the others,
-    /// so the caller must settle their receipts first.
-    pub fn retain(&mut self, keep: impl FnMut(&mut Message) -> bool) {
+    /// so the caller must return their credit, as [`Cx::retain`](crate::Cx::retain) does.
+    pub(crate) fn retain(&mut self, keep: impl FnMut(&mut Message) -> bool) {
         self.messages.retain_mut(keep);
     }
 
@@ -140,7 +140,8 @@ impl Batch {
         self.remark();
     }
 
-    /// Removes and returns the message at `i`.
+    /// Removes and returns the message at `i`. Deliver it later or pass it to
+    /// [`Cx::discard`](crate::Cx::discard); otherwise its sender never regains the credit.
     pub fn take(&mut self, i: usize) -> Message {
         self.messages.remove(i)
     }

@@ -1,12 +1,34 @@
 //! Runs a discovery provider off the driver's thread.
 
-use super::{DiscoveryProvider, ProviderError};
+use super::{DiscoveryProvider, MemberRecord, ProviderError};
+use crate::Endpoint;
 use rgroups_core::stack::provider::{ProviderOutcome, ProviderRequest};
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 use std::task::Waker;
+
+/// Turns the panics of a provider into errors.
+struct CatchPanics(Box<dyn DiscoveryProvider>);
+
+fn catch<T>(method: impl FnOnce() -> Result<T, ProviderError>) -> Result<T, ProviderError> {
+    catch_unwind(AssertUnwindSafe(method)).unwrap_or_else(|_| Err("the provider panicked".into()))
+}
+
+impl DiscoveryProvider for CatchPanics {
+    fn lookup(&mut self, cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
+        catch(|| self.0.lookup(cluster))
+    }
+
+    fn publish(&mut self, member: &MemberRecord) -> Result<(), ProviderError> {
+        catch(|| self.0.publish(member))
+    }
+
+    fn remove(&mut self, member: &MemberRecord) -> Result<(), ProviderError> {
+        catch(|| self.0.remove(member))
+    }
+}
 
 /// The handle to a provider's thread. The thread ends after the handle is dropped.
 #[derive(Debug)]
@@ -18,19 +40,13 @@ pub(crate) struct Worker {
 
 impl Worker {
     /// Starts the thread. It calls `waker` whenever an outcome is ready.
-    pub(crate) fn spawn(
-        mut provider: Box<dyn DiscoveryProvider>,
-        waker: Waker,
-    ) -> io::Result<Self> {
+    pub(crate) fn spawn(provider: Box<dyn DiscoveryProvider>, waker: Waker) -> io::Result<Self> {
+        let mut provider = CatchPanics(provider);
         let (requests, queue) = mpsc::channel::<ProviderRequest>();
         let (results, outcomes) = mpsc::channel();
         std::thread::Builder::new().name("rgroups discovery".into()).spawn(move || {
             for request in queue {
-                let run = AssertUnwindSafe(|| request.run(provider.as_mut(), resolve));
-                let outcome = catch_unwind(run).unwrap_or_else(|_| ProviderOutcome {
-                    addresses: None,
-                    errors: vec!["the provider panicked".into()],
-                });
+                let outcome = request.run(&mut provider, resolve);
                 // After the member has ended, the remaining requests still run.
                 let _ = results.send((request, outcome));
                 waker.wake_by_ref();

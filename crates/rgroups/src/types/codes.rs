@@ -312,12 +312,6 @@ pub const ALL: &[Code] = &[
         "run `rgroups decode` on a capture",
     ),
     code(
-        "RG0449",
-        None,
-        "dropped input from a peer for another reason",
-        "see the DROPPED metrics, which count dropped input by reason",
-    ),
-    code(
         "RG0602",
         None,
         "no member provided the state",

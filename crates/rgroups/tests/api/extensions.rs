@@ -9,10 +9,10 @@ use crate::common::{Kind, TIMEOUT, cluster, config, join, message, number, numbe
 use bytes::Bytes;
 use custom_discovery::DirPingConfig;
 use custom_protocol::ZoneConfig;
-use rgroups::discovery::{DiscoveryProvider, ProviderError};
+use rgroups::discovery::{DiscoveryProvider, MemberRecord, ProviderError};
 use rgroups::protocol::{
-    ConnId, Cx, Dir, Facility, Flow, Interests, Listener, NetEvent, NetOp, Operation, ProtId,
-    Protocol, ProtocolConfig, ProtocolFactory, SendToken, ServiceId, ServiceRequest, Spec,
+    Batch, ConnId, Cx, Dir, Facility, Flow, Interests, Listener, NetEvent, NetOp, Operation,
+    ProtId, Protocol, ProtocolConfig, ProtocolFactory, SendToken, ServiceId, ServiceRequest, Spec,
     StreamEvent, StreamOp, Traffic, Uuid, attributes,
 };
 use rgroups::{AckOptions, Config, ConfigLoader, Endpoint, Message, SendError, block_on};
@@ -241,4 +241,61 @@ fn custom_service_uses_its_own_streams_beside_fd_sock2() {
 fn request_for_a_missing_service_fails() {
     let member = join(&config(Kind::InProcess), "A");
     assert_eq!(block_on(member.ch.request(Ping, None)), Err(SendError::NoService("ECHO")));
+}
+
+/// Finds the configured hosts, but panics when it publishes.
+struct PanicsOnPublish(Endpoint);
+
+impl DiscoveryProvider for PanicsOnPublish {
+    fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
+        Ok(vec![self.0.clone()])
+    }
+
+    fn publish(&mut self, _member: &MemberRecord) -> Result<(), ProviderError> {
+        panic!("a faulty provider")
+    }
+}
+
+#[test]
+fn panic_in_publish_does_not_prevent_the_lookup() {
+    let config = config(Kind::Tcp);
+    let _first = join(&config, "A");
+    let port = config.plan().settings("TCP").and_then(|tcp| tcp.get("bind_port")).expect("a port");
+    let endpoint: Endpoint = format!("127.0.0.1:{port}").parse().expect("an endpoint");
+    let mut plan = config.plan().clone();
+    // With the id of TCPPING, so that A responds.
+    plan.protocols[1] = ProtocolConfig::discovery("FAULTY", ProtId::TCPPING, move || {
+        PanicsOnPublish(endpoint.clone())
+    });
+    assert_eq!(join(&Config::from_plan(plan), "B").ch.view().members().len(), 2);
+}
+
+/// Drops all incoming multicasts except those with 4 bytes.
+#[derive(Debug)]
+struct BatchFilter;
+
+impl Protocol for BatchFilter {
+    fn spec(&self) -> Spec {
+        let interests = Interests { up: Traffic::Multicast, ..Interests::default() };
+        Spec { interests, ..Spec::new("BATCH_FILTER") }
+    }
+
+    fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        cx.retain(batch, |message, _| message.length() == 4);
+    }
+}
+
+#[test]
+fn batch_filter_returns_the_credit_of_dropped_messages() {
+    let layer = ProtocolConfig::custom("BATCH_FILTER", || BatchFilter);
+    let mut members = cluster(&with_layer(&config(Kind::InProcess), layer), 2);
+    let (mut receiver, sender) = (members.remove(1), members.remove(0).ch);
+    std::thread::spawn(move || {
+        // 15 MB, several times the credit.
+        for size in [5_000; 3_000].into_iter().chain([4]) {
+            block_on(sender.send(Message::multicast(numbered(7, size)))).expect("sent");
+        }
+        block_on(sender.close())
+    });
+    assert_eq!(message(&mut receiver).len(), 4);
 }
