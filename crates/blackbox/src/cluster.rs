@@ -28,7 +28,7 @@ struct Process {
     host: usize,
     child: Child,
     /// Whether the test has killed the process or ordered it to leave.
-    dismissed: bool,
+    exit_expected: bool,
     log: File,
     /// The end of the log, if it is not a complete line.
     unparsed: String,
@@ -69,7 +69,7 @@ impl Cluster {
         self.processes.push(Process {
             host,
             child,
-            dismissed: false,
+            exit_expected: false,
             log,
             unparsed: String::new(),
         });
@@ -85,13 +85,13 @@ impl Cluster {
     /// Returns the logs of the members that have not been killed or ordered to leave.
     pub(crate) fn live(&self) -> impl Iterator<Item = &MemberLog> {
         let all = self.processes.iter().zip(&self.history.members);
-        all.filter(|(process, _)| !process.dismissed).map(|(_, member)| member)
+        all.filter(|(process, _)| !process.exit_expected).map(|(_, member)| member)
     }
 
     /// Sends a command to the member on `host`.
     pub(crate) fn send_command(&mut self, host: usize, command: &Command) -> Result<()> {
         let process = self.process(host);
-        process.dismissed |= matches!(command, Command::Close);
+        process.exit_expected |= matches!(command, Command::Close);
         // The process may have been killed. `failures` reports one that has exited by itself.
         if let Some(stdin) = &mut process.child.stdin {
             let _ = stdin.write_all((serde_json::to_string(command)? + "\n").as_bytes());
@@ -109,7 +109,7 @@ impl Cluster {
 
     pub(crate) fn kill(&mut self, host: usize) -> Result<()> {
         let process = self.process(host);
-        process.dismissed |= process.child.try_wait()?.is_none();
+        process.exit_expected |= process.child.try_wait()?.is_none();
         process.child.kill()?;
         process.child.wait()?;
         Ok(())
@@ -162,7 +162,7 @@ impl Cluster {
     /// Marks the live members as survivors, which must have received every message owed to them.
     pub(crate) fn mark_survivors(&mut self) {
         for (process, member) in self.processes.iter().zip(&mut self.history.members) {
-            member.survived = !process.dismissed;
+            member.survived = !process.exit_expected;
         }
     }
 
@@ -173,7 +173,7 @@ impl Cluster {
             let name = &self.history.members[index].name;
             let stderr = std::fs::read_to_string(self.stderr_path(name))?;
             let process = &mut self.processes[index];
-            let exited = !process.dismissed && process.child.try_wait()?.is_some();
+            let exited = !process.exit_expected && process.child.try_wait()?.is_some();
             let panic = stderr.lines().find(|line| line.contains("panicked at"));
             if let Some(line) = panic.or(exited.then(|| stderr.lines().last().unwrap_or(""))) {
                 failures.push(format!("{name} failed: {line}"));

@@ -34,23 +34,27 @@ pub(crate) struct MemberLog {
     pub(crate) deliveries: Vec<Delivery>,
     #[serde(skip)]
     pub(crate) views: Vec<LoggedView>,
+    /// Whether the load has stopped and no call is in progress.
     #[serde(skip)]
     pub(crate) idle: bool,
     /// When a `close` that succeeded was called.
     #[serde(skip)]
     pub(crate) closed: Option<Time>,
+    /// When `close` was called.
     #[serde(skip)]
     closing: Option<Time>,
     /// Positions in `deliveries`.
     #[serde(skip)]
     first_delivery: HashMap<MessageId, usize>,
+    /// The time and number of each view that the channel installed, possibly ahead of `views`.
     #[serde(skip)]
     installed: Vec<(Time, u64)>,
-    /// The notices since the last view.
+    /// The events since the last view that weaken a guarantee, such as `FlushIncomplete`.
     #[serde(skip)]
     pub(crate) notices: Vec<Notice>,
 }
 
+/// One invocation of `send`, `send_and_wait` or `flush`.
 pub(crate) struct LoggedCall {
     pub(crate) id: CallId,
     pub(crate) call: Call,
@@ -61,6 +65,7 @@ pub(crate) struct LoggedCall {
     pub(crate) result: Option<CallResult>,
 }
 
+/// A message that the member received.
 pub(crate) struct Delivery {
     /// The position in `MemberLog::deliveries`.
     pub(crate) position: usize,
@@ -69,6 +74,7 @@ pub(crate) struct Delivery {
     pub(crate) id: Option<CallId>,
     pub(crate) size: usize,
     pub(crate) multicast: bool,
+    /// Whether the payload is the one that its call id generates.
     pub(crate) intact: bool,
     /// The position of the current view in `MemberLog::views`, if there was one.
     pub(crate) view: Option<usize>,
@@ -78,7 +84,7 @@ pub(crate) struct LoggedView {
     pub(crate) view: View,
     /// When the channel installed the view.
     pub(crate) time: Time,
-    /// The notices that preceded the view.
+    /// The events that preceded the view and weaken a guarantee, such as `FlushIncomplete`.
     pub(crate) notices: Vec<Notice>,
 }
 
@@ -207,7 +213,7 @@ impl MemberLog {
         self.views.iter().position(|v| v.view.id == id)
     }
 
-    /// Returns when the channel installed a view that the reader never reached.
+    /// Returns when the channel installed a view that the member never read from its event stream.
     pub(crate) fn unread_view_time(&self) -> Option<Time> {
         let last_read = self.views.last().map(|v| v.view.id.number);
         self.installed.iter().find(|(_, number)| Some(*number) > last_read).map(|(time, _)| *time)

@@ -9,7 +9,8 @@ pub(crate) type Time = u64;
 /// The first 32 bits of a member's address.
 pub(crate) type MemberId = u32;
 
-/// Numbers the calls of one member. A message carries the number of the call that sent it.
+/// Numbers one member's calls to `send`, `send_and_wait` and `flush`. A message carries the number
+/// of the call that sent it.
 pub(crate) type CallId = u16;
 
 /// Returns the current time.
@@ -31,9 +32,10 @@ pub(crate) enum Record {
     Deliver { from: MemberId, id: Option<CallId>, size: usize, multicast: bool, intact: bool },
     /// A view at its position in the event stream.
     View(View),
-    /// The number of the channel's current view, which a slow reader has not reached yet.
+    /// The number of the channel's current view, which a slow reader of the event stream may not
+    /// have reached yet.
     Installed(u64),
-    /// An event that qualifies the next view.
+    /// An event that weakens the guarantees for the next view change.
     Notice(Notice),
     /// The load has stopped and no call is in progress.
     Idle,
@@ -57,6 +59,7 @@ pub(crate) struct View {
     pub(crate) subgroups: Vec<Vec<MemberId>>,
 }
 
+/// Mirrors the `rgroups::Event` variants of the same names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Notice {
     FlushIncomplete(Vec<MemberId>),
@@ -82,6 +85,7 @@ pub(crate) struct Send {
     pub(crate) level: Option<Level>,
 }
 
+/// Mirrors `rgroups::SyncLevel`: the point at which a receiver acknowledges a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Level {
     Receive,
@@ -101,6 +105,7 @@ pub(crate) enum CallResult {
     Closed,
 }
 
+/// The result of a synchronous send or a flush.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     pub(crate) success: bool,

@@ -55,6 +55,7 @@ pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Resu
     let mut run = Run {
         cluster: Cluster::new(*scenario, Network::create(network, loss_percent)?, credits, dir),
         rng,
+        /// The log of injected faults, `faults.log`.
         journal: File::create(dir.join("faults.log"))?,
         problems: Vec::new(),
     };
@@ -160,7 +161,8 @@ impl Run {
         Ok((0..HOSTS).find(is_coordinator).filter(|_| prefer_coordinator).unwrap_or(host))
     }
 
-    /// Random loss continues, because it suspends no guarantee.
+    /// Waits for the group to merge, stops the load, and verifies that the group works again.
+    /// Random packet loss continues, because all guarantees hold despite it.
     fn recover(&mut self) -> Result<()> {
         if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
             return Ok(());

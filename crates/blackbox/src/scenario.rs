@@ -49,6 +49,8 @@ impl Scenario {
         valid.cycle().zip(first_seed..).map(|(scenario, seed)| Self { seed, ..scenario })
     }
 
+    /// Returns whether the stack lets survivors recover the last multicasts of a departed member
+    /// from each other.
     pub(crate) fn has_tail_repair(&self) -> bool {
         matches!(self.stack, Stack::Udp | Stack::Tcp)
     }

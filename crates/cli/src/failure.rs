@@ -7,7 +7,9 @@ use std::io::Write;
 /// The error of a failed command, with its exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
+    /// The process exit code.
     code: u8,
+    /// The stable rgroups error code, such as `RG0301`.
     rg: Option<&'static str>,
     message: String,
     hint: Option<String>,

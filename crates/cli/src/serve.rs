@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 /// The caller and outcome of a completed RPC.
 struct CompletedRpc {
-    by: Caller,
+    caller: Caller,
     outcome: Result<ObjectValue, String>,
 }
 
@@ -27,12 +27,12 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
     events.ignore_messages();
     let (served_tx, mut served) = mpsc::unbounded_channel();
     let command: Arc<[String]> = a.command.clone().into();
-    let handler = move |by: Caller, args: Vec<ObjectValue>| {
+    let handler = move |caller: Caller, args: Vec<ObjectValue>| {
         let (command, served_tx) = (Arc::clone(&command), served_tx.clone());
         async move {
             let outcome = execute(&command, &args).await;
             // The receiver is dropped only when the command is exiting.
-            let _ = served_tx.send(CompletedRpc { by, outcome: outcome.clone() });
+            let _ = served_tx.send(CompletedRpc { caller, outcome: outcome.clone() });
             outcome
         }
     };
@@ -103,7 +103,7 @@ fn text(value: &ObjectValue) -> Result<String, String> {
 }
 
 fn show(ch: &Channel, served: &CompletedRpc, json: bool) {
-    let from = output::name(ch, served.by.from);
+    let from = output::name(ch, served.caller.from);
     let (key, text) = match &served.outcome {
         Ok(ObjectValue::Str(text)) => ("value", text.clone()),
         Ok(other) => ("value", format!("{other:?}")),

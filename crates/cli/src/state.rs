@@ -81,7 +81,9 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
 
 /// The destination of a state. A file is renamed to its final name only when it is complete.
 enum Sink {
+    /// Standard output; `begun` is set once any bytes have been written.
     Stdout { begun: bool },
+    /// The file `name`, which is written to the temporary path `part`.
     File { name: PathBuf, part: PathBuf, file: Option<File> },
 }
 

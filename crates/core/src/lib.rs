@@ -5,7 +5,7 @@
 //! clock, socket, thread, lock or OS randomness, and no behaviour depends on hash order, so the
 //! same inputs always produce the same outputs.
 //!
-//! A [`node::Node`] adds the network edge to a stack: codecs and TCP connection management. Drivers
+//! A [`node::Node`] adds network I/O to a stack: codecs and TCP connection management. Drivers
 //! and the simulator run nodes.
 #![no_std]
 #![forbid(unsafe_code)]

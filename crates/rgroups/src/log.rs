@@ -14,8 +14,10 @@ const CAPACITY: usize = 1024;
 /// How long a terminating member waits for its last records to be emitted.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// A queued log record: a closure that emits it.
 type Record = Box<dyn FnOnce() + Send>;
 
+/// The number of records dropped since the last warning about them.
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 static QUEUE: LazyLock<mpsc::SyncSender<Record>> = LazyLock::new(|| {

@@ -16,6 +16,7 @@ const CREDITS: u64 = 2_000_000;
 /// The minimum credit that flow control charges for a message, in bytes.
 const MIN_COST: u64 = 128;
 
+/// Returns a test configuration whose multicast credit is [`CREDITS`] bytes.
 fn limited(kind: Kind) -> rgroups::Config {
     config(kind).set("MFC", "max_credits", "2M").expect("valid")
 }

@@ -41,6 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Executed {
     by_client: HashMap<Address, Vec<u8>>,
+    /// The number of requests that were executed more than once.
     twice: u32,
 }
 
@@ -56,6 +57,7 @@ impl Executed {
     }
 }
 
+/// Returns whether bit `n` of the bitmap is set.
 fn has(bits: &[u8], n: u32) -> bool {
     bits.get(n as usize / 8).is_some_and(|b| b & (1 << (n % 8)) != 0)
 }
@@ -64,7 +66,9 @@ fn has(bits: &[u8], n: u32) -> bool {
 #[derive(Default)]
 struct Observations {
     calls: u32,
+    /// The duration of the slowest RPC.
     latest: Duration,
+    /// The number of results, by member name and kind of result.
     results: HashMap<String, u64>,
     /// For each member, the requests that it responded to and those that it never accepted.
     responded: HashMap<Address, Vec<u32>>,

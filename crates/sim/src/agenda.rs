@@ -8,12 +8,14 @@ use std::collections::BinaryHeap;
 #[derive(Debug)]
 pub struct Agenda<T> {
     heap: BinaryHeap<Reverse<Entry<T>>>,
+    /// Number of events scheduled so far.
     planned: u64,
 }
 
 #[derive(Debug)]
 struct Entry<T> {
     at: Time,
+    /// Insertion index, which breaks ties between equal times.
     order: u64,
     /// Boxed, because the heap moves its entries.
     event: Box<T>,

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Census {
     counts: BTreeMap<String, u64>,
+    /// The label prefixes of the protocols whose messages are captured.
     keeping: Vec<String>,
     kept: Vec<Kept>,
 }

@@ -97,6 +97,7 @@ impl Rule {
         }
     }
 
+    /// Removes the matching messages from a packet.
     fn without_hits(&mut self, frame: Frame) -> Verdict {
         let Frame { version, multicast, body } = frame;
         match body {

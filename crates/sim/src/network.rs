@@ -62,11 +62,16 @@ pub struct Network {
     /// The link between hosts for which [`Network::set_link`] has not been called.
     pub default_link: Link,
     links: BTreeMap<(Host, Host), Link>,
+    /// The sides of the current partition. Empty if there is no partition.
     groups: Vec<BTreeSet<Host>>,
+    /// The blocked directions (from, to).
     cuts: BTreeSet<(Host, Host)>,
     rules: Vec<Rule>,
+    /// The time at which each bandwidth-limited link finishes its queued transmissions.
     busy_until: BTreeMap<(Host, Host), Time>,
+    /// Size in bytes of the largest datagram sent.
     largest: usize,
+    /// The message counts by kind, if counting has been started.
     census: Option<Census>,
 }
 

@@ -8,6 +8,7 @@ use rgroups_core::wire::{Body, Message, Object, Value};
 /// Minimum payload size in bytes: a marker and the message id.
 pub const SMALLEST: usize = 8;
 
+/// The marker at the start of every payload.
 const MARK: u32 = 0x7267_7031;
 
 /// The type of a message body.
@@ -90,8 +91,8 @@ pub fn make(message: MessageId, size: usize) -> Bytes {
 pub fn read(bytes: &[u8]) -> Option<MessageId> {
     let mark = u32::from_be_bytes(bytes.get(0..4)?.try_into().ok()?);
     let message = MessageId(u32::from_be_bytes(bytes.get(4..8)?.try_into().ok()?));
-    let whole = *bytes == *make(message, bytes.len());
-    (mark == MARK && whole).then_some(message)
+    let intact = *bytes == *make(message, bytes.len());
+    (mark == MARK && intact).then_some(message)
 }
 
 /// Returns the ids of all payloads that start within `bytes`.
@@ -101,6 +102,7 @@ pub fn found_in(bytes: &[u8]) -> impl Iterator<Item = MessageId> + '_ {
     begins.map(|w| MessageId(u32::from_be_bytes([w[4], w[5], w[6], w[7]])))
 }
 
+/// Returns the byte at offset `at` of the payload of `message`.
 fn filler(message: MessageId, at: usize) -> u8 {
     (message.0 as usize).wrapping_mul(131).wrapping_add(at.wrapping_mul(7)).wrapping_add(at >> 8)
         as u8

@@ -14,6 +14,7 @@ use std::fmt::Write;
 #[derive(Debug)]
 pub struct Transcript {
     hash: u64,
+    /// Reusable buffer for the current line.
     line: String,
     lines: Option<Vec<String>>,
 }

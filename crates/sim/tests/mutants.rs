@@ -1,5 +1,6 @@
-//! Mutation tests for the swarm and its oracles. Each deliberate protocol fault must be detected
-//! within 500 seeds; most are detected within ten.
+//! Mutation tests for the swarm (randomized simulation) and its oracles (invariant checkers). Each
+//! mutant (a deliberate protocol bug) must be detected within 500 seeds; most are detected within
+//! ten.
 //!
 //! `DeltaOnWrongBase` needs a member that missed a view, which reliable multicast normally
 //! prevents. It shows only at a member that was excluded and still receives from the members that
@@ -17,6 +18,7 @@ fn caught(mutant: Mutant, profile: Profile) -> bool {
     caught_in(mutant, Task::new(profile, 5))
 }
 
+/// Returns whether some seed of `baseline` fails with the mutant and passes without it.
 fn caught_in(mutant: Mutant, baseline: Task) -> bool {
     let task = Task { mutant: Some(mutant.name().into()), ..baseline.clone() };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);

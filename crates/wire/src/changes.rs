@@ -15,12 +15,13 @@ const MAX_MEMBERS: u64 = i16::MAX as u64;
 
 /// Change ids: unchanged, a change defined inline, and the first id assigned to a defined change.
 const NO_CHANGE: u64 = 0;
-const FRESH: u64 = 1;
-const FIRST_KNOWN: u64 = 2;
+const NEW_CHANGE: u64 = 1;
+const FIRST_DEFINED_ID: u64 = 2;
 
 /// The seqno pairs of a view's members in view order, encoded relative to a base vector.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
+    /// The number of the base vector, or 0 if there is no base.
     base: u64,
     /// Adjacent runs have different changes, and no run is empty.
     runs: Vec<Run>,
@@ -174,7 +175,7 @@ impl Encode for Changes {
                 (None, None) => {}
                 (None, Some(change)) => {
                     let mut fresh = Vec::from([change]);
-                    ids.insert(change, FIRST_KNOWN + ids.len() as u64);
+                    ids.insert(change, FIRST_DEFINED_ID + ids.len() as u64);
                     let mut last = run;
                     // Consecutive new changes share one run header.
                     while last.length == 1
@@ -184,16 +185,20 @@ impl Encode for Changes {
                     {
                         last = next;
                         runs.next();
-                        ids.insert(change, FIRST_KNOWN + ids.len() as u64);
+                        ids.insert(change, FIRST_DEFINED_ID + ids.len() as u64);
                         fresh.push(change);
                     }
-                    write_run_header(w, FRESH, fresh.len() as u64);
+                    write_run_header(w, NEW_CHANGE, fresh.len() as u64);
                     for change in &fresh {
                         varint(w, change.delivered);
                         varint(w, change.ahead);
                     }
                     if last.length > 1 {
-                        write_run_header(w, FIRST_KNOWN + ids.len() as u64 - 1, last.length - 1);
+                        write_run_header(
+                            w,
+                            FIRST_DEFINED_ID + ids.len() as u64 - 1,
+                            last.length - 1,
+                        );
                     }
                 }
             }
@@ -228,7 +233,7 @@ impl Decode for Changes {
                 .ok_or_else(|| r.error("run length", DecodeErrorKind::TooLong(length)))?;
             match run_header >> 1 {
                 NO_CHANGE => all.push(length, None),
-                FRESH => {
+                NEW_CHANGE => {
                     for _ in 0..length {
                         let delivered = read_varint(r, "delivered")?;
                         let ahead = read_varint(r, "received")?;
@@ -237,7 +242,7 @@ impl Decode for Changes {
                     }
                 }
                 id => {
-                    let at = usize::try_from(id - FIRST_KNOWN).unwrap_or(usize::MAX);
+                    let at = usize::try_from(id - FIRST_DEFINED_ID).unwrap_or(usize::MAX);
                     let Some(change) = known.get(at) else {
                         return Err(r.error("change id", DecodeErrorKind::BadValue));
                     };

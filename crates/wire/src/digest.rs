@@ -1,4 +1,6 @@
 //! Digests (the highest delivered and received seqno per member) and lists of missing seqnos.
+//!
+//! Layout notation: `lseq` is a compressed seqno pair, `addrs` is an address list.
 
 use crate::address_codec::MIN_ADDRESS_LEN;
 use crate::primitive::WriteExt;

@@ -33,6 +33,7 @@ const MAX_SHORT_STRING: usize = u16::MAX as usize;
 enum Class {
     Map,
     Number,
+    /// A boxed primitive, identified by its type code in `BOXED`.
     Boxed(u8),
     Bytes,
 }
@@ -102,7 +103,9 @@ pub fn write<'a>(
 
 struct StreamWriter {
     out: Vec<u8>,
+    /// The number of back-reference handles assigned so far.
     handles: u32,
+    /// The handle index of each class descriptor already written.
     classes: BTreeMap<Class, u32>,
 }
 
@@ -244,6 +247,7 @@ enum Referent {
 
 struct StreamReader {
     r: Reader,
+    /// The objects read so far, in handle order.
     referents: Vec<Referent>,
 }
 

@@ -1,4 +1,6 @@
 //! Views (ordered membership lists), view ids, delta views and merge ids.
+//!
+//! Layout notation: `clong` is a compressed i64, `addr` is an address, `addrs` is an address list.
 
 use crate::address_codec::{decode_addrs, encode_addrs};
 use crate::error::DecodeErrorKind;

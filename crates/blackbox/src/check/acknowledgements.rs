@@ -1,4 +1,5 @@
-//! The guarantees of `send_and_wait` and `flush`.
+//! Checks the guarantees of `send_and_wait` and `flush`: a member that is reported to have
+//! acknowledged a call must have consumed the messages that the call covers.
 
 use super::separation::{owed_until, together_until};
 use super::{Report, Rule};
@@ -86,7 +87,9 @@ struct Claims<'a> {
 }
 
 impl Claims<'_> {
-    /// Checks each message of `author` against the first of the `later` calls to cover it.
+    /// Checks that the receiver consumed each message of `author` before the first of the `later`
+    /// calls that covers it returned. A call covers the messages whose sends returned before it
+    /// started.
     fn check_earlier(
         &self,
         rule: Rule,
@@ -107,6 +110,8 @@ impl Claims<'_> {
         }
     }
 
+    /// Requires that the receiver consumed `message` before `claim`, a call that it acknowledged,
+    /// returned.
     fn expect_consumed(
         &self,
         rule: Rule,

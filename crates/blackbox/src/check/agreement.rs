@@ -1,4 +1,7 @@
-//! The guarantees that compare two receivers: total order, view synchrony and tail agreement.
+//! Checks the guarantees that compare two receivers: total order, view synchrony and agreement on
+//! the tail (the last multicasts of a departed member).
+//!
+//! "Limit" comments cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::separation::{loses_sequencer_tail, separates};
 use super::{Report, Rule, is_ordered};
@@ -23,6 +26,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
     }
 }
 
+/// The sender of a message, the call that sent it, and that call's arguments.
 type Origin<'a> = (&'a MemberLog, &'a LoggedCall, &'a Send);
 
 /// Checks that `b` agrees with what `a` delivered.
@@ -50,7 +54,9 @@ impl<'a> Pair<'a> {
 
     fn check_total_order(&self, report: &mut Report) {
         let Self { history, a, b } = *self;
-        // Views with the same number here are one unbroken sequence of both members.
+        // Assigns each view of `a` a sequence id. Views share an id if both members passed through
+        // them together without losing messages of the sequencer; order is compared only within a
+        // sequence.
         let mut sequences = vec![0];
         for position in 0..a.views.len() {
             let tail_lost = |member: &MemberLog, at: usize| {

@@ -1,4 +1,7 @@
-//! The delivery guarantees between one sender and one receiver.
+//! Checks the delivery guarantees between one sender and one receiver.
+//!
+//! A message is "owed" to a receiver for as long as its delivery is guaranteed. "Limit" comments
+//! cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::separation::{owed_until, separates};
 use super::{Report, Rule, is_ordered};

@@ -1,4 +1,7 @@
-//! Checks a history against `docs/reference/guarantees.md`. Each exemption names the limit that allows it.
+//! Checks a history against `docs/reference/guarantees.md`.
+//!
+//! That document lists named limits: situations in which a guarantee does not apply. Each exemption
+//! in the checker cites the limit that allows it.
 
 mod acknowledgements;
 mod agreement;
@@ -25,7 +28,7 @@ pub(crate) fn check(history: &History) -> Report {
     report
 }
 
-/// Returns whether a surviving member still lacks a message that it is owed.
+/// Returns whether a surviving member still lacks a message that it is guaranteed to receive.
 pub(crate) fn has_losses(history: &History) -> bool {
     let mut report = Report::default();
     for (sender, receiver) in history.pairs() {

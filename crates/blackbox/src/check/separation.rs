@@ -1,10 +1,15 @@
-//! Determines for how long a message is owed to a member.
+//! Determines for how long a message is owed to a member, that is, guaranteed to be delivered to
+//! it. The guarantee ends when a view separates sender and receiver, or when the sequencer's tail
+//! (its last multicasts before it departed) may have been lost.
+//!
+//! "Limits" cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::is_ordered;
 use crate::history::{History, LoggedCall, LoggedView, MemberLog};
 use crate::record::{MemberId, Notice, Send, Time, ViewId};
 
-/// Returns whether `view`, installed by `own`, ends or interrupts its time together with `other`.
+/// Returns whether `view`, installed by `own`, shows that `own` and `other` are or were separated:
+/// by an exclusion, a partition or a rejoin.
 pub(super) fn separates(view: &LoggedView, own: MemberId, other: MemberId) -> bool {
     !view.view.members.contains(&other)
         || view.view.subgroups.iter().any(|group| group.contains(&own) != group.contains(&other))

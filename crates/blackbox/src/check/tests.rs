@@ -1,4 +1,6 @@
 //! Each rule rejects a bad history, and accepts a good one that differs in one detail.
+//!
+//! A "tail" is the last multicasts of a departed member.
 
 use super::{Rule, check};
 use crate::history::{History, MemberLog};
@@ -198,7 +200,7 @@ fn only_an_out_of_band_message_may_overtake() {
 }
 
 #[test]
-fn a_gap_needs_a_separation_before_it() {
+fn gap_is_allowed_only_after_a_partition() {
     for separated in [false, true] {
         let mut s = Script::fifo();
         s.send(A);
@@ -353,7 +355,7 @@ fn view_synchrony_holds_unless_an_event_exempts_it() {
 }
 
 #[test]
-fn a_reported_sequencer_tail_explains_a_difference_found_at_a_later_removal() {
+fn reported_sequencer_tail_loss_exempts_later_view_change() {
     for event in [false, true] {
         let mut s = Script::new(Stack::UdpNew, Ordering::Total);
         let m = s.send(C);

@@ -1,4 +1,5 @@
-//! The random calls that a member makes.
+//! The load generator of a member: random calls to `send`, `send_and_wait` and `flush`, each of
+//! which is logged.
 
 use super::log::Log;
 use super::{member_id, member_ids, payload, view_id};

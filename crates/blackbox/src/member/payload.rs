@@ -23,7 +23,7 @@ pub(super) fn generate(id: CallId, size: usize) -> Vec<u8> {
     payload
 }
 
-/// Returns the call that a payload claims to come from.
+/// Returns the id of the send call that is encoded in the payload.
 pub(super) fn call_id(payload: &[u8]) -> Option<CallId> {
     payload.first_chunk().copied().map(CallId::from_be_bytes)
 }

@@ -19,6 +19,7 @@ pub(super) fn ip(host: usize) -> Ipv4Addr {
 pub(crate) struct Namespaces {
     hosts: Vec<Namespace>,
     loss_percent: u8,
+    /// The namespace that contains the bridge.
     _switch: Namespace,
 }
 
@@ -67,7 +68,9 @@ impl Namespaces {
     }
 }
 
+/// A network namespace.
 struct Namespace {
+    /// The process that keeps the namespace alive.
     holder: Child,
 }
 
@@ -78,7 +81,7 @@ impl Namespace {
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut namespace = Self { holder: holder.context("starting unshare")? };
         // Commands must not enter the holder's namespace before it has left the host's.
-        let ready = namespace.holder.stdout.as_mut().context("no pipe")?;
+        let ready = namespace.holder.stdout.as_mut().context("cannot capture stdout of unshare")?;
         ready.read_exact(&mut [0]).context("`unshare --net` failed")?;
         Ok(namespace)
     }
@@ -98,7 +101,11 @@ impl Namespace {
         let mut command = self.command(program);
         command.args([option, "-"]).stdin(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().context("starting nsenter")?;
-        let written = child.stdin.take().context("no pipe")?.write_all(script.as_bytes());
+        let written = child
+            .stdin
+            .take()
+            .context("cannot open stdin of nsenter")?
+            .write_all(script.as_bytes());
         let output = child.wait_with_output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{program} failed: {}", error.trim());

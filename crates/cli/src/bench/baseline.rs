@@ -6,8 +6,11 @@ use serde_json::{Value, json};
 /// A metric's name in the result, and the function that extracts it from a round.
 pub(super) type Named<R> = (&'static str, fn(&R) -> f64);
 
-/// Adds the medians of `theirs` to `result` under `baseline`, and the medians of the per-round ratios
-/// `ours / theirs` under `ratio_to_<baseline>`. Returns the same values as lines of text.
+/// Compares the rounds of rgroups (`ours`) with those of the baseline (`theirs`) for each metric in
+/// `figures`.
+///
+/// Adds the medians of `theirs` to `result` under `baseline`, and the medians of the per-round
+/// ratios `ours / theirs` under `ratio_to_<baseline>`. Returns the same values as lines of text.
 pub(super) fn compare<R>(
     result: &mut Value,
     baseline: &str,

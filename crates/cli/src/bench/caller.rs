@@ -1,4 +1,5 @@
-//! The worker process of `rtt` and `rsvp`: a member that makes sequential calls or replies to them.
+//! The worker process of `bench rtt` (unicast round trips) and `bench rsvp` (synchronous
+//! multicasts): a member that makes these calls one at a time, or replies to them.
 
 use super::load::{Calls, Instruction, Measurements, Report, histogram, recorded};
 use super::machine;
@@ -26,8 +27,8 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     serve(a, ch, events).await
 }
 
-/// Like [`run`], but on a single thread that pumps the member whenever the application waits. The
-/// tokio runtime handles instructions and timers on its own threads.
+/// Like [`run`], but on a single thread that drives the member's event loop (`pump`) whenever the
+/// application waits. The tokio runtime handles instructions and timers on its own threads.
 pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
     const PUMP_TIMEOUT: Duration = Duration::from_millis(10);
     let a = a.clone();
@@ -144,13 +145,14 @@ async fn round_trips(
         deadline.as_mut().reset((began + timeout).into());
         tokio::select! {
             replied = replied => replied?,
-            () = &mut deadline => return Err(format!("call {n}: no reply within {timeout:?}")),
+            () = &mut deadline => return Err(format!("round trip {n} timed out after {timeout:?}")),
         }
         latencies.saturating_record(began.elapsed().as_nanos() as u64);
     }
     Ok(latencies)
 }
 
+/// Sends `count` synchronous multicasts in sequence and returns their latencies.
 async fn synchronous(
     count: u64,
     message: Bytes,
@@ -164,7 +166,7 @@ async fn synchronous(
         let outcome = ch.send_and_wait(Message::multicast(message.clone()), sync.clone()).await;
         let outcome = outcome.map_err(|e| e.to_string())?;
         if outcome.acknowledged.len() != members {
-            return Err(format!("call {n}: {outcome:?}"));
+            return Err(format!("multicast {n} was not acknowledged by all members: {outcome:?}"));
         }
         latencies.saturating_record(began.elapsed().as_nanos() as u64);
     }

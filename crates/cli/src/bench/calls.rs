@@ -1,4 +1,8 @@
-//! The parent process of `rtt` and `rsvp`.
+//! The parent process of the latency benchmarks: `rtt` (unicast round trips) and `rsvp`
+//! (synchronous multicasts).
+//!
+//! Each round runs on a team (a set of worker processes) of rgroups members, and optionally on two
+//! baselines: bare sockets (the "floor") and JGroups members.
 
 use super::baseline::Named;
 use super::load::{Calls, Instruction, Measurements, Report};

@@ -30,16 +30,19 @@ impl Change {
 
 /// The timings of one crash and the following join, in milliseconds.
 struct Row {
+    /// The times from the kill until the first and the last survivor installed the new view.
     gone: (f64, f64),
+    /// The duration of the new member's `connect`.
     joined: f64,
+    /// The time from the start of `connect` until the last member installed the new view.
     seen: f64,
 }
 
 /// A function that extracts one metric from a round.
 type Figure = fn(&Row) -> f64;
 
-/// Populates an empty team and runs all rounds. Also returns the join time of the first member, in
-/// milliseconds.
+/// Starts the members of `team`, an empty set of worker processes, and runs all rounds. Also
+/// returns the join time of the first member, in milliseconds.
 async fn rounds(
     mut team: Team,
     a: &ChangeArgs,
@@ -51,7 +54,7 @@ async fn rounds(
         joined(&mut team, READY_TIMEOUT).await?;
     }
     if !json && change == Change::Join {
-        output::line(&format!("the first {}, alone: {alone:.1} ms", team.label));
+        output::line(&format!("first {} started the group in {alone:.1} ms", team.label));
     }
     let mut rows = Vec::new();
     for number in 1..=a.rounds {
@@ -59,7 +62,7 @@ async fn rounds(
         let (joined, seen) = joined(&mut team, a.team.timeout).await?;
         let row = Row { gone, joined, seen };
         if !json {
-            output::line(&format!("round {number}, a {}: {}", team.label, row.text(change)));
+            output::line(&format!("round {number} ({}): {}", team.label, row.text(change)));
         }
         rows.push(row);
     }

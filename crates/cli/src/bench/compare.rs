@@ -22,7 +22,7 @@ const COMPARED: [(&str, bool); 13] = [
     ("last_ms", false),
 ];
 /// The fields that must be equal for two results to be comparable.
-const LOAD: [&str; 17] = [
+const WORKLOAD_FIELDS: [&str; 17] = [
     "bench",
     "transport",
     "nodes",
@@ -45,8 +45,11 @@ const LOAD: [&str; 17] = [
 /// Runs the command.
 pub(super) fn run(before: &Path, after: &Path, tolerance: f64, json: bool) -> Result<u8, Failure> {
     let (old, new) = (read(before)?, read(after)?);
-    if let Some(field) = LOAD.iter().find(|field| old[**field] != new[**field]) {
-        let text = format!("the workloads differ: {field} is {} and {}", old[*field], new[*field]);
+    if let Some(field) = WORKLOAD_FIELDS.iter().find(|field| old[**field] != new[**field]) {
+        let text = format!(
+            "cannot compare different workloads: {field} is {} and {}",
+            old[*field], new[*field]
+        );
         return Err(Failure::usage(text));
     }
     let rows = rows(&old["median"], &new["median"], tolerance);
@@ -70,10 +73,12 @@ fn read(path: &Path) -> Result<Value, Failure> {
     }
 }
 
+/// One metric in both results.
 struct Compared {
     name: &'static str,
     before: f64,
     after: f64,
+    /// Whether the metric regressed by more than the tolerance.
     worse: bool,
 }
 

@@ -63,6 +63,7 @@ fn accept(kind: Type, own: &Socket) -> io::Result<Socket> {
     Ok(link)
 }
 
+/// Runs the round trips of one round: process 0 sends and times them, and the others echo.
 fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Measurements> {
     // A round trip involves only processes 0 and 1.
     let links = if calls.level.is_some() {

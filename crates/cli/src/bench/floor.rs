@@ -1,7 +1,7 @@
-//! The bare-socket baseline for `mcast`: the machine's throughput without any protocol. It sends
-//! the same messages in batches of the same size, copies them in and out, and uses one thread per
-//! process. There is no ordering or retransmission, and acknowledgements serve only to keep a
-//! sender from overrunning a receiver.
+//! The bare-socket baseline ("floor") for `mcast`: the machine's throughput without any protocol.
+//! It sends the same messages in batches of the same size, copies them in and out, and uses one
+//! thread per process. There is no ordering or retransmission, and acknowledgements serve only to
+//! keep a sender from overrunning a receiver.
 //!
 //! A batch is a sequence of messages. Each has a header of [`FRAME`] bytes: its length, padded to
 //! the size of the protocol headers of a small message.
@@ -54,7 +54,7 @@ pub(super) fn serve<B: BareSockets>(
         let line = line.map_err(|e| e.to_string())?;
         match serde_json::from_str(&line).map_err(|e| e.to_string())? {
             Instruction::Peers { at } => {
-                let connect = connect.take().ok_or("received peer addresses twice")?;
+                let connect = connect.take().ok_or("cannot connect: already connected to peers")?;
                 bare = Some(connect(&at).map_err(|e| e.to_string())?);
             }
             Instruction::Call(_) | Instruction::Mix(_) => {}
@@ -114,8 +114,11 @@ fn run_round<B: BareSockets>(
 /// Generates the batches of one round.
 struct Batches {
     round: Round,
+    /// The sequence number of the next message.
     number: u64,
+    /// The buffer for one message.
     body: Vec<u8>,
+    /// The current batch.
     bytes: Vec<u8>,
 }
 

@@ -19,15 +19,18 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     work.await.map_err(|e| e.to_string())?
 }
 
+/// One worker's connections to all other workers.
 struct Tcp {
     index: usize,
     peers: Vec<Peer>,
+    /// The batch that is being sent.
     batch: Vec<u8>,
     /// Whether the current batch has been delivered locally.
     looped: bool,
     buffer: Vec<u8>,
 }
 
+/// The connection to another worker.
 struct Peer {
     index: usize,
     stream: TcpStream,
@@ -84,7 +87,7 @@ impl Peer {
     /// Reads at most one buffer, for fairness between peers. Returns whether anything was read.
     fn receive(&mut self, buffer: &mut [u8], take: &mut OnMessage<'_>) -> Result<bool, String> {
         let n = match self.stream.read(buffer) {
-            Ok(0) => return Err(format!("process {} disconnected", self.index)),
+            Ok(0) => return Err(format!("cannot receive: worker {} disconnected", self.index)),
             Ok(n) => n,
             Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(e) => return Err(e.to_string()),

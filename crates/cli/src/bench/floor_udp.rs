@@ -41,6 +41,7 @@ fn group(cluster: &str) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(239, 192 | a & 3, b, c), 30_000 + (run % 2_000) as u16)
 }
 
+/// One worker's sockets and flow control state.
 struct Udp {
     index: usize,
     /// Receives the multicasts of all workers.
@@ -54,9 +55,11 @@ struct Udp {
     sent: u64,
     /// The number of this worker's bytes that each receiver has acknowledged.
     acked_by_peer: Vec<u64>,
-    /// The number of bytes consumed from each sender, and the number last acknowledged to it.
+    /// The number of bytes consumed from each sender.
     consumed: Vec<u64>,
+    /// The value of `consumed` that was last acknowledged to each sender.
     acked: Vec<u64>,
+    /// The number of gaps detected in the received datagrams.
     lost: u64,
     datagram: Vec<u8>,
     buffer: Vec<u8>,
@@ -93,7 +96,7 @@ impl Udp {
         })
     }
 
-    fn receive_all(&mut self, take: &mut OnMessage<'_>) -> Result<bool, String> {
+    fn receive_multicasts(&mut self, take: &mut OnMessage<'_>) -> Result<bool, String> {
         let mut any = false;
         loop {
             let n = match self.all.recv(&mut self.buffer) {
@@ -127,7 +130,7 @@ impl Udp {
         sent.map(|_| ()).map_err(|e| e.to_string())
     }
 
-    fn receive_own(&mut self) -> Result<bool, String> {
+    fn receive_acks(&mut self) -> Result<bool, String> {
         let mut any = false;
         loop {
             let mut ack = [0; HEADER_LEN];
@@ -179,7 +182,7 @@ impl BareSockets for Udp {
     }
 
     fn receive(&mut self, wait: bool, take: &mut OnMessage<'_>) -> Result<(), String> {
-        let any = self.receive_all(take)? | self.receive_own()?;
+        let any = self.receive_multicasts(take)? | self.receive_acks()?;
         if !any && wait {
             floor::wait([&self.all, &self.own].into_iter(), std::iter::empty())
                 .map_err(|e| e.to_string())?;

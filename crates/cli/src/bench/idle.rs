@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {
     let began = Instant::now();
     let late = |_| {
-        Failure::run(format!("{} members have no common view after {READY_TIMEOUT:?}", a.nodes))
+        Failure::run(format!("{} members failed to form a group in {READY_TIMEOUT:?}", a.nodes))
     };
     let members = tokio::time::timeout(READY_TIMEOUT, form_cluster(usize::from(a.nodes)))
         .await
@@ -45,7 +45,8 @@ async fn form_cluster(nodes: usize) -> Result<Vec<Channel>, Failure> {
     for n in 0..nodes {
         let joined =
             Channel::builder(Config::in_process()).name(format!("M{n}")).connect("idle").await;
-        members.push(joined.map_err(|e| Failure::run(format!("member {n}: {e}")))?.0);
+        members
+            .push(joined.map_err(|e| Failure::run(format!("member {n} failed to join: {e}")))?.0);
     }
     while members.iter().any(|m| m.view().members().len() < nodes) {
         tokio::time::sleep(Duration::from_millis(1)).await;

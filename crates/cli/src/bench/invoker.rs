@@ -92,7 +92,9 @@ impl Timings {
 /// One of the concurrent callers in a process.
 struct Invoker {
     members: Vec<Address>,
+    /// The index of this process in `members`.
     own: usize,
+    /// The parameters of the round, including the mix of reads and writes.
     mix: Mix,
     rpc: Dispatcher,
 }
@@ -131,7 +133,7 @@ impl Invoker {
             let responses = self.rpc.call_bytes(to, method, args, options.clone()).await;
             responses
                 .and_then(|responses| responses.all_ok())
-                .map_err(|e| format!("{method}: {e}"))?;
+                .map_err(|e| format!("RPC {method} failed: {e}"))?;
             let mut timings = timings.lock().map_err(|e| e.to_string())?;
             let all = if is_read { &mut timings.reads } else { &mut timings.writes };
             all.saturating_record(began.elapsed().as_nanos() as u64);

@@ -159,7 +159,7 @@ pub(super) fn clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
 }
 
-/// Writes data message `number` of `round`.
+/// Writes the data message with sequence number `number` in `round` into `message`.
 pub(super) fn stamp(message: &mut [u8], round: u16, number: u64) {
     let mut sent = 0;
     if number.is_multiple_of(STAMP_EVERY) {
@@ -184,6 +184,7 @@ pub(super) fn stamp_last(head: &mut [u8], round: u16, count: u64) {
     write(head, LAST_FLAG | u64::from(round) << ROUND_SHIFT | count, 0);
 }
 
+/// Writes the two big-endian words of the message header.
 fn write(head: &mut [u8], first: u64, second: u64) {
     head[..8].copy_from_slice(&first.to_be_bytes());
     head[8..HEADER_LEN].copy_from_slice(&second.to_be_bytes());
@@ -192,7 +193,9 @@ fn write(head: &mut [u8], first: u64, second: u64) {
 /// The receive state for one sender.
 #[derive(Clone, Copy, Debug, Default)]
 struct Stream {
+    /// The next expected sequence number.
     next: u64,
+    /// Whether the sender's final message has arrived.
     over: bool,
 }
 
@@ -200,10 +203,13 @@ struct Stream {
 #[derive(Debug)]
 pub(super) struct RoundVerifier {
     round: Round,
+    /// The receive state of each sender, by index.
     streams: Vec<Stream>,
+    /// The number of senders whose final message has arrived.
     over: usize,
     pub(super) delivered: u64,
     pub(super) bytes: u64,
+    /// A hash of the order in which messages from all senders were received.
     pub(super) order: u64,
     latency: hdrhistogram::Histogram<u64>,
 }
@@ -218,7 +224,7 @@ impl RoundVerifier {
     /// Verifies and records a message from the sender with index `from`.
     pub(super) fn take(&mut self, from: usize, message: &[u8]) -> Result<(), String> {
         let Some((first, rest)) = message.split_first_chunk::<8>() else {
-            return Err(format!("message too short: {} bytes", message.len()));
+            return Err(format!("received {} bytes, too few for a message header", message.len()));
         };
         let first = u64::from_be_bytes(*first);
         let round = ((first & !LAST_FLAG) >> ROUND_SHIFT) as u16;
@@ -229,12 +235,12 @@ impl RoundVerifier {
             ));
         }
         let Some(stream) = self.streams.get_mut(from) else {
-            return Err(format!("message from process {from}, which is not a sender"));
+            return Err(format!("received a message from non-sender process {from}"));
         };
         let number = first & SEQNO_MASK;
         if number != stream.next || stream.over {
             return Err(format!(
-                "got message {number} from process {from}, expected {}",
+                "FIFO order violated: received seqno {number} from process {from}, expected {}",
                 stream.next
             ));
         }
@@ -251,7 +257,7 @@ impl RoundVerifier {
         self.bytes += message.len() as u64;
         let sent = rest.first_chunk::<8>().map_or(0, |b| u64::from_be_bytes(*b));
         if message.len() != self.round.size || sent != 0 && !is_intact(message, number) {
-            return Err(format!("message {number} from process {from} is corrupt"));
+            return Err(format!("received corrupt message {number} from process {from}"));
         }
         if sent != 0 {
             self.latency.saturating_record(clock().saturating_sub(sent).max(1));

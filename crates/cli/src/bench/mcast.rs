@@ -1,4 +1,7 @@
-//! The parent process of `mcast`: starts the rounds and aggregates the results.
+//! The parent process of `bench mcast`: starts the rounds and aggregates the results.
+//!
+//! Each round runs on a team (a set of worker processes) of rgroups members, and optionally on two
+//! baselines: bare sockets (the "floor") and JGroups members.
 
 use super::load::{Instruction, Measurements, Report, Round};
 use super::result::{Measured, Outcome};
@@ -32,7 +35,7 @@ pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Res
 
 async fn measure(a: &McastArgs, bench: &str, peer: Peer, json: bool) -> Result<(), Failure> {
     if a.senders.is_some_and(|s| s > a.team.nodes) {
-        return Err(Failure::usage(format!("--senders: there are only {} members", a.team.nodes)));
+        return Err(Failure::usage(format!("--senders exceeds --nodes ({})", a.team.nodes)));
     }
     let mut java = Team::start_other(&a.team, a.peer, Peer::Member).await?;
     let mut members = Team::start(&a.team, peer).await?;
@@ -95,7 +98,7 @@ fn check_total_order(round: &Measured) -> Result<(), Failure> {
     let first = orders.next();
     match orders.all(|o| Some(o) == first) {
         true => Ok(()),
-        false => Err(Failure::run("members received the messages in different orders")),
+        false => Err(Failure::run("total order violated: members' delivery orders differ")),
     }
 }
 
@@ -110,7 +113,7 @@ async fn run_round(team: &mut Team, round: Round, timeout: Duration) -> Result<M
     while done.len() < team.processes.len() {
         let (index, report) = team.next(end, &done).await.map_err(|f| {
             let counts: Vec<String> = delivered.values().map(u64::to_string).collect();
-            f.hint(format!("received so far: {}", counts.join(", ")))
+            f.hint(format!("messages received so far, per worker: {}", counts.join(", ")))
         })?;
         match report {
             Report::Done(figures) => {
@@ -133,6 +136,7 @@ async fn run_round(team: &mut Team, round: Round, timeout: Duration) -> Result<M
     Ok(Measured { figures: done.into_values().collect(), busy_us: busy, dropped })
 }
 
+/// Updates the progress line, if standard error is a terminal.
 fn show(label: &str, round: Round, delivered: &BTreeMap<usize, u64>) {
     if std::io::stderr().is_terminal() {
         let sum: u64 = delivered.values().sum();

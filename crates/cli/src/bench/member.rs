@@ -82,6 +82,7 @@ pub(super) async fn await_members(
     Ok(addresses)
 }
 
+/// Sends and receives the multicasts of one round, and returns this worker's measurements.
 async fn run_round(
     index: usize,
     round: Round,
@@ -122,6 +123,7 @@ async fn retransmissions(ch: &Channel) -> u64 {
     inspection.counters.iter().filter(|(_, name, _)| is_retransmit(name)).map(|(_, _, n)| n).sum()
 }
 
+/// Multicasts this worker's messages for the round, if `sends` is set.
 async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
     if !sends {
         return Ok(());
@@ -162,6 +164,7 @@ impl Slab {
     }
 }
 
+/// Receives and verifies messages until every sender's final message has arrived.
 async fn receive(
     round: Round,
     slow_us: u64,
@@ -181,7 +184,7 @@ async fn receive(
                 Event::Message(m) => {
                     let from = m.source();
                     let from = members.iter().position(|a| Some(*a) == from);
-                    let from = from.ok_or("message from a non-member")?;
+                    let from = from.ok_or("received a message from outside the benchmark group")?;
                     verifier.take(from, m.bytes().map_or(&[], |b| b))?;
                 }
                 // Views from the startup phase are still queued, so check the current view instead
@@ -189,7 +192,9 @@ async fn receive(
                 Event::View(_) => {
                     let view = ch.view();
                     if members.iter().any(|m| !view.contains(*m)) {
-                        return Err(format!("a member left the view: {view}"));
+                        return Err(format!(
+                            "round aborted: a member left; the view is now {view}"
+                        ));
                     }
                 }
                 _ => {}

@@ -34,15 +34,17 @@ pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
     out
 }
 
-/// The settings common to all workers of a team.
+/// The settings common to all workers of a team (the processes that run a benchmark together).
 #[derive(Clone, Debug)]
 pub(super) struct TeamSpec {
+    /// The kind of worker: a member in some role, bare sockets, or a JGroups member.
     pub(super) peer: Peer,
-    /// The role that JGroups members play.
+    /// The role that the workers play if `peer` is `Peer::Java`.
     pub(super) role: Peer,
     pub(super) nodes: usize,
     pub(super) cluster: String,
     pub(super) transport: Transport,
+    /// The addresses for TCP discovery; empty for UDP and bare sockets.
     pub(super) hosts: Vec<SocketAddr>,
     pub(super) order: MulticastOrder,
     pub(super) stack: StackArgs,
@@ -67,8 +69,7 @@ impl Process {
         spec: &TeamSpec,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
-        let failed =
-            |e: std::io::Error| Failure::run(format!("cannot start process {number}: {e}"));
+        let failed = |e: std::io::Error| Failure::run(format!("cannot start worker {number}: {e}"));
         let peer = match spec.peer {
             Peer::Member => "member",
             Peer::Caller => "caller",
@@ -99,18 +100,18 @@ impl Process {
         Self::begin(number, command, reports)
     }
 
+    /// Spawns `command` and a task that forwards its reports to `reports`.
     fn begin(
         number: usize,
         mut command: Command,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
-        let failed =
-            |e: std::io::Error| Failure::run(format!("cannot start process {number}: {e}"));
+        let failed = |e: std::io::Error| Failure::run(format!("cannot start worker {number}: {e}"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Failure::run(format!(
-                "cannot start process {number}: failed to capture its stdin or stdout"
+                "cannot start worker {number}: failed to capture its stdin or stdout"
             )));
         };
         tokio::spawn(async move {
@@ -128,7 +129,7 @@ impl Process {
 
     /// Kills the worker with SIGKILL; anything sent to it afterwards is lost.
     pub(super) fn kill(&mut self) -> Result<(), Failure> {
-        let failed = |e| Failure::run(format!("cannot kill process {}: {e}", self.number));
+        let failed = |e| Failure::run(format!("cannot kill worker {}: {e}", self.number));
         self.child.start_kill().map_err(failed)
     }
 

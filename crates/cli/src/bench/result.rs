@@ -10,6 +10,7 @@ use std::time::Duration;
 /// The raw measurements of one round.
 #[derive(Debug)]
 pub(super) struct Measured {
+    /// The measurements of each worker.
     pub(super) figures: Vec<Measurements>,
     /// The CPU time of the whole machine, in microseconds.
     pub(super) busy_us: Option<u64>,
@@ -29,12 +30,15 @@ struct Row {
     /// The workers' CPU time per received message, in microseconds.
     cpu_members: f64,
     delivered: u64,
+    /// The latency at each of [`PERCENTILES`], in microseconds.
     latency_us: [f64; 4],
     peak_mb: f64,
     retransmitted: u64,
     datagrams_sent: u64,
     dropped: u64,
+    /// The longest time that any member spent blocked on credit, in milliseconds.
     blocked_ms: u64,
+    /// The number of event-loop iterations of all members.
     turns: u64,
     /// System calls per received message; only rgroups members count them.
     system_calls: Option<f64>,
@@ -116,15 +120,20 @@ pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
 /// One round, and the baseline rounds that ran immediately after it.
 #[derive(Debug)]
 struct Round {
+    /// The workload that is being measured.
     ours: Row,
+    /// The bare-socket baseline.
     floor: Option<Row>,
+    /// The JGroups baseline.
     java: Option<Row>,
 }
 
 /// A baseline that ran the same workload.
 #[derive(Clone, Copy, Debug)]
 enum Baseline {
+    /// Bare sockets, without any protocol.
     Floor,
+    /// JGroups members.
     Java,
 }
 

@@ -1,4 +1,5 @@
-//! The parent process of `rpc`.
+//! The parent process of `bench rpc`: runs rounds of RPCs on a team (a set of worker processes) and
+//! reports throughput and latency.
 
 use super::baseline::Named;
 use super::load::{Instruction, Measurements, Mix, Report};
@@ -33,11 +34,11 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
     team::check(&a.team)?;
     let nodes = a.team.nodes;
     if a.clients.is_some_and(|c| c > nodes) {
-        return Err(Failure::usage(format!("--clients: there are only {nodes} members")));
+        return Err(Failure::usage(format!("--clients exceeds --nodes ({nodes})")));
     }
     if a.copies >= nodes {
         let others = nodes - 1;
-        return Err(Failure::usage(format!("--copies: there are only {others} other members")));
+        return Err(Failure::usage(format!("--copies exceeds the {others} other members")));
     }
     let mut java = Team::start_other(&a.team, a.peer, Peer::Invoker).await?;
     let mut team = Team::start(&a.team, Peer::Invoker).await?;

@@ -11,7 +11,9 @@ use tokio::process::Command;
 /// A workload, which is one row of the table.
 pub(super) struct Workload {
     name: String,
+    /// The performance target, as text for the table.
     target: &'static str,
+    /// The arguments of `rgroups bench` that run the workload.
     args: Vec<String>,
     shown: Metrics,
 }
@@ -40,14 +42,15 @@ fn load(name: impl Into<String>, target: &'static str, shown: Metrics, args: &st
     Workload { name: name.into(), target, args, shown }
 }
 
-/// Returns the workloads that have performance targets.
+/// Returns the workloads that have performance targets. In a target, "floor" is the result of bare
+/// sockets; "pumped" members are driven from the application's thread.
 pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
     let java = if a.peer == Some(Implementation::Java) { " --peer java" } else { "" };
     let rounds = format!("--rounds {}", a.rounds);
     let timed = format!("--time {}ms {rounds}", a.time.as_millis());
     let (flood, calls) = (format!("{timed} --floor{java}"), format!("--count 5000 {rounds}"));
     #[rustfmt::skip]
-    let on_both = [
+    let per_transport = [
         ("4 members, all send 64 B", "<= 0.15 us, >= 3 M/s, >= 8 x JGroups", RATES, format!("mcast --size 64 {flood}")),
         ("4 members, all send 1 KB", "<= 1.6 x floor CPU, >= 2.6 x JGroups", RATES, format!("mcast --size 1k {flood}")),
         ("4 members, all send 10 KB", ">= 80 k/s (800 MB/s)", RATES, format!("mcast --size 10k {flood}")),
@@ -58,29 +61,31 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
         ("synchronous multicast to 4", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp {calls} --floor{java}")),
         ("synchronous multicast to 4, pumped", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp --pumped {calls} --floor")),
         ("kill -9 to view", "<= 100 ms", CRASH, format!("crash {rounds}{java}")),
-        ("join of the 4th", "<= 20 ms, alone <= 300 ms", JOIN, format!("join {rounds}{java}")),
+        ("join of the 4th member", "<= 20 ms, alone <= 300 ms", JOIN, format!("join {rounds}{java}")),
     ];
     #[rustfmt::skip]
-    let once = [
+    let default_transport = [
         ("total order, all send 1 KB", ">= 400 k/s", RATES, format!("mcast --order total {timed}{java}")),
         ("uniform order, all send 1 KB", "-", RATES, format!("mcast --order uniform {timed}")),
         ("total order, synchronous multicast", "-", LATENCY, format!("rsvp --order total {calls}")),
         ("uniform order, synchronous multicast", "-", LATENCY, format!("rsvp --order uniform {calls}")),
-        ("calls, the mix of UPerf", ">= 8 x JGroups", CALLS, format!("rpc --oob {timed}{java}")),
-        ("a call of three others", "p50 <= 80, p99 <= 250 us", WRITES,
+        ("RPC, UPerf mix", ">= 8 x JGroups", CALLS, format!("rpc --oob {timed}{java}")),
+        ("RPC to 3 members", "p50 <= 80, p99 <= 250 us", WRITES,
             format!("rpc --oob --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
     ];
     let mut all = Vec::new();
-    for (name, target, shown, args) in on_both {
+    for (name, target, shown, args) in per_transport {
         all.extend(["udp", "tcp"].map(|t| {
             load(format!("{name}, {t}"), target, shown, &format!("{args} --transport {t}"))
         }));
     }
-    all.extend(once.map(|(name, target, shown, args)| load(name, target, shown, &args)));
+    all.extend(
+        default_transport.map(|(name, target, shown, args)| load(name, target, shown, &args)),
+    );
     for n in [1, 32, 64, 128] {
-        let target = "a member: < 0.1 % CPU, <= 15 MB";
+        let target = "per member: < 0.1 % CPU, <= 15 MB";
         all.push(load(
-            format!("{n} at rest in one process"),
+            format!("{n} idle in one process"),
             target,
             IDLE,
             &format!("idle --nodes {n}"),
@@ -100,7 +105,7 @@ pub(super) fn overload(a: &TableArgs) -> Vec<Workload> {
         };
         let timed = |more: &str| format!("{more} --time {millis}ms");
         let flood = "--senders 1 --size 64 --count 600000 --warm-up 0";
-        add("600,000 x 64 B of one sender", "ends", flood);
+        add("600,000 x 64 B from one sender", "completes", flood);
         let slow = timed("--nodes 9 --senders 8 --size 1k --slow 2ms");
         add("8 senders, a slow receiver, 1 KB", "nothing lost", &slow);
         for (share, name) in [("0", "no loss"), ("0.01", "1 % loss"), ("0.05", "5 % loss")] {
@@ -149,7 +154,7 @@ pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result
     }
     match failed.is_empty() {
         true => Ok(()),
-        false => Err(Failure::run(format!("failed: {}", failed.join("; ")))),
+        false => Err(Failure::run(format!("workloads failed: {}", failed.join("; ")))),
     }
 }
 
@@ -167,7 +172,7 @@ async fn measure(load: &Workload) -> Result<Value, String> {
         None => {
             // The members' log lines precede the error.
             let error = stderr.lines().find(|l| l.starts_with("error"));
-            Err(error.or(stderr.lines().last()).unwrap_or("no result").to_owned())
+            Err(error.or(stderr.lines().last()).unwrap_or("exited without a result").to_owned())
         }
     }
 }

@@ -16,11 +16,15 @@ pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A set of worker processes with the same role.
 pub(super) struct Team {
+    /// The name for a worker of this team in messages, such as "member".
     pub(super) label: &'static str,
     pub(super) processes: Vec<Process>,
     spec: TeamSpec,
+    /// The number of workers started so far, including killed ones.
     started: usize,
+    /// The sending side of `reports`, which is cloned for each worker.
     sender: mpsc::Sender<(usize, Report)>,
+    /// The workers' reports, each with the number of its worker.
     reports: mpsc::Receiver<(usize, Report)>,
 }
 
@@ -78,6 +82,8 @@ impl Team {
         Team::gather(Team::of_java(a, role)?).await.map(Some)
     }
 
+    /// Starts the workers, waits until all are ready, and sends bare-socket workers the addresses
+    /// of their peers.
     async fn gather(mut team: Team) -> Result<Team, Failure> {
         let mut ready = BTreeMap::new();
         let end = Instant::now() + READY_TIMEOUT;
@@ -136,22 +142,31 @@ impl Team {
                 // A late report from a worker that was killed.
                 Ok(Some((n, _))) if !known(n) => continue,
                 Ok(Some((n, Report::Failed { reason }))) => {
-                    Err(Failure::run(format!("{label} {n}: {}", output::escaped(&reason))))
+                    let reason = output::escaped(&reason);
+                    Err(Failure::run(format!("benchmark failed in {label} {n}: {reason}")))
                 }
-                Ok(Some((n, Report::Ended))) => Err(Failure::run(format!("{label} {n} ended"))),
+                Ok(Some((n, Report::Ended))) => {
+                    Err(Failure::run(format!("benchmark failed: {label} {n} exited unexpectedly")))
+                }
                 Ok(Some(report)) => Ok(report),
-                Ok(None) => Err(Failure::run(format!("every {label} ended"))),
+                Ok(None) => Err(Failure::run(format!(
+                    "benchmark failed: every {label} exited before reporting a result"
+                ))),
                 Err(_) => {
                     let late = self.processes.iter().map(|p| p.number);
                     let late = late.filter(|n| !finished.contains_key(n));
                     let late: Vec<String> = late.map(|n| n.to_string()).collect();
-                    Err(Failure::run(format!("timed out waiting for {label} {}", late.join(", "))))
+                    Err(Failure::run(format!(
+                        "benchmark failed: timed out waiting for a report from {label} {}",
+                        late.join(", ")
+                    )))
                 }
             };
         }
     }
 }
 
+/// Builds the workers' settings, with loopback addresses and ports specific to this run.
 fn spec(a: &TeamArgs, peer: Peer) -> Result<TeamSpec, Failure> {
     let tcp = a.transport == Transport::Tcp && !matches!(peer, Peer::Floor | Peer::Echo);
     let hosts = if tcp { free_ports(usize::from(a.nodes))? } else { Vec::new() };

@@ -53,7 +53,9 @@ enum Next {
 #[derive(Clone, Copy, Debug)]
 struct Interface {
     link: i32,
+    /// The number of seconds to add to each timestamp.
     offset: i64,
+    /// The number of timestamp ticks per second.
     per_second: u64,
     snaplen: usize,
 }

@@ -130,6 +130,7 @@ impl Network {
         transport(src, dst, ip_number, whole, cut)
     }
 
+    /// Adds the fragment at byte offset `at`, and returns the datagram if it is now complete.
     fn part(&mut self, key: FragmentKey, at: usize, more: bool, bytes: Bytes) -> Option<Bytes> {
         if self.fragments.len() >= MAX_WAITING && !self.fragments.contains_key(&key) {
             self.fragments.pop_first();
@@ -188,6 +189,7 @@ fn link(link: i32, data: &[u8]) -> Result<LaxSlicedPacket<'_>, String> {
     }
 }
 
+/// Parses the UDP or TCP header. `cut` is the number of bytes that the capture truncated.
 fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize) -> Contents {
     let ends = |from: u16, to: u16| Endpoints {
         from: SocketAddr::new(src, from),

@@ -16,6 +16,7 @@ pub(crate) struct Position {
     /// The number of the packet that completed the item.
     pub(crate) number: u64,
     pub(crate) time: Option<Stamp>,
+    /// The transport protocol: `udp` or `tcp`.
     pub(crate) via: &'static str,
     pub(crate) ends: Endpoints,
 }
@@ -24,6 +25,7 @@ pub(crate) struct Position {
 #[derive(Debug)]
 pub(crate) struct Report {
     json: bool,
+    /// The time of the first packet.
     first: Option<Stamp>,
     packets: u64,
     /// The number of decoded items, by kind.

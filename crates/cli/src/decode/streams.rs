@@ -34,6 +34,7 @@ pub(crate) struct Unread {
 /// The items and skipped ranges that one segment produced.
 pub(crate) type Items = Vec<Result<Item, Unread>>;
 
+/// The reassembly state of one direction of a connection.
 #[derive(Debug)]
 struct Direction {
     /// The TCP sequence number of the next expected byte.
@@ -116,6 +117,7 @@ impl Direction {
         fresh && self.next == first
     }
 
+    /// Buffers a segment and decodes the bytes that are now contiguous.
     fn take(&mut self, seq: u32, bytes: Bytes, decoded: &mut Items) {
         if bytes.is_empty() {
             return;
@@ -219,6 +221,8 @@ impl Reader {
         }
     }
 
+    /// Chooses a reader from the first bytes. `opened` is set if they may come from the connecting
+    /// side, which sends the handshake.
     fn begin(opened: bool, first: &[u8]) -> Reader {
         let printable = |b: &u8| (b' '..=b'~').contains(b) || matches!(b, b'\r' | b'\n' | b'\t');
         let cookie = COOKIE.iter().zip(first).all(|(a, b)| a == b);
@@ -251,6 +255,7 @@ impl Reader {
         }
     }
 
+    /// Decodes buffered text as a diagnostics response, once the stream has ended.
     fn end_of_text(&mut self, decoded: &mut Items) {
         let Reader::Text(text) = self else { return };
         match classify::probe_response(text) {

@@ -72,6 +72,7 @@ pub(crate) struct Peer {
     pub(crate) physical: Option<SocketAddr>,
     pub(crate) coordinator: bool,
     pub(crate) version: Version,
+    /// Whether the member runs rgroups rather than JGroups.
     pub(crate) rgroups: bool,
 }
 

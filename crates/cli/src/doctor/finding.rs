@@ -37,6 +37,7 @@ pub(crate) struct Finding {
     topic: &'static str,
     pub(crate) text: String,
     remedy: Option<String>,
+    /// The code of the equivalent JGroups log message, such as `JGRP000010`.
     jgrp: Option<&'static str>,
 }
 

@@ -74,6 +74,7 @@ fn others(choice: &BindChoice) -> Option<Finding> {
     Some(Finding::new(Kind::Warn, "bind", text).remedy(remedy))
 }
 
+/// Checks that the selected interface is up and, for UDP, supports multicast.
 fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
     const UP: u32 = 1;
     const MULTICAST: u32 = 1 << 12;
@@ -170,6 +171,7 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
     found
 }
 
+/// Returns the buffer size in bytes that the kernel grants when `want` bytes are requested.
 fn granted(ip: IpAddr, kind: Type, want: usize, receive: bool) -> Option<usize> {
     let s = Socket::new(Domain::for_address(SocketAddr::new(ip, 0)), kind, None).ok()?;
     // Linux reports twice the granted size; the other half is for its own bookkeeping.

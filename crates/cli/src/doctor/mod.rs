@@ -58,6 +58,7 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
     Ok(if failed { CHECK_FAILED } else { 0 })
 }
 
+/// Runs the host, network and discovery checks for transport `t`.
 fn examine(
     config: &Config,
     settings: &Settings,
@@ -116,6 +117,7 @@ fn over_multicast(
     }
 }
 
+/// Probes the configured discovery addresses, and the local addresses found in use (`taken`).
 fn over_tcp(
     settings: &Settings,
     choice: &BindChoice,
@@ -242,6 +244,7 @@ fn member(p: &Peer) -> Finding {
     Finding::new(Kind::Seen, "members", text)
 }
 
+/// Formats the packet count and the first few sources of `t`.
 fn from(t: &Traffic) -> String {
     let mut from: Vec<String> = t.from.iter().take(4).map(ToString::to_string).collect();
     if t.from.len() > from.len() {

@@ -20,6 +20,7 @@ const BY_SIGNAL: u8 = 128;
 pub(super) struct Child {
     process: tokio::process::Child,
     id: Option<Pid>,
+    /// Whether the command has its own process group.
     is_group: bool,
 }
 

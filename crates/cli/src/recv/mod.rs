@@ -76,6 +76,7 @@ enum Abort {
     Closed,
 }
 
+/// The state of a running `recv` command.
 struct Receiver<'a> {
     args: &'a RecvArgs,
     ch: Channel,
@@ -160,6 +161,8 @@ impl Receiver<'_> {
         Some(payload.len())
     }
 
+    /// Records that `sender` has requested confirmation. A probe, which only asks whether this
+    /// member receives messages, does not count.
     fn note_request(&mut self, sender: Address, request: &Message) {
         if !confirmation::is_probe(request) {
             self.unconfirmed.remove(&sender);

@@ -9,6 +9,7 @@ const MAX_TIMER_DELAY: Duration = Duration::from_millis(100);
 /// Spaces messages so that no more than a given number of bytes per second are consumed.
 pub(super) struct Pace {
     bytes_per_second: u64,
+    /// The end of the previous wait.
     next: Option<Instant>,
 }
 

@@ -34,6 +34,7 @@ pub(super) enum Status {
     TimedOut,
 }
 
+/// How a member handles messages, according to its responses so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Role {
     #[default]
@@ -43,6 +44,7 @@ enum Role {
     Failed,
 }
 
+/// A member's membership history during the transfer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Presence {
     #[default]

@@ -1,4 +1,7 @@
 //! Requests confirmations and follows view changes while a transfer runs.
+//!
+//! A confirmation request asks members to acknowledge all earlier messages. A probe only asks
+//! whether a member receives messages at all.
 
 use super::input::Input;
 use super::recipients::{Recipients, Response, Status};
@@ -57,6 +60,7 @@ impl Tracker {
             ch: ch.clone(),
             to,
             timeout: args.confirm,
+            /// Whether the input is standard input, which may pause between messages.
             input_can_idle: matches!(input, Input::Lines(_)),
             sent: Arc::clone(&sent),
             views,
@@ -88,6 +92,7 @@ impl Tracker {
 /// The outcome of a request, and the number of messages it covers (`None` for a probe).
 type Reply = (Option<u64>, Result<SyncOutcome, SendError>);
 
+/// The state of the background task behind a [`Tracker`].
 struct Task {
     ch: Channel,
     to: Option<Address>,

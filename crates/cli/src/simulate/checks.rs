@@ -1,4 +1,6 @@
-//! Reports the checked and exempted cases of each invariant, and enforces floors on them.
+//! Reports how many cases of each invariant the simulator checked, and how many it exempted because
+//! a documented limit of the guarantees applied. Enforces floors: the minimum counts and shares of
+//! checked cases given with `--floors`.
 
 use super::output;
 use crate::failure::Failure;

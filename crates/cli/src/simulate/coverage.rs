@@ -1,11 +1,13 @@
-//! Reports the coverage of a set of seeds.
+//! Reports the coverage of a set of seeds. Each cell of the coverage tables counts one situation: a
+//! fate of a message kind in transit (such as dropped or duplicated), an outcome of a wait, or a
+//! pair of membership changes in sequence or at once.
 
 use super::output;
 use rgroups_sim::coverage::{Change, Coverage, Fate, Order, Row};
 use serde_json::{Value, json};
 
-/// Prints the uncovered cells. Includes the full tables if `whole` or `json` is set.
-pub(super) fn report(c: &Coverage, whole: bool, json: bool) {
+/// Prints the cells that no seed hit. Includes the full tables if `full_tables` or `json` is set.
+pub(super) fn report(c: &Coverage, full_tables: bool, json: bool) {
     let missing = c.missing();
     let fates: Vec<&str> = Fate::ALL.iter().map(|f| f.name()).collect();
     let changes: Vec<&str> = Change::ALL.iter().map(|c| c.name()).collect();
@@ -21,7 +23,7 @@ pub(super) fn report(c: &Coverage, whole: bool, json: bool) {
             }),
         );
     }
-    if whole {
+    if full_tables {
         table("messages", &c.messages(), &fates);
         for (wait, n) in c.waits() {
             output::line(&format!("{wait:<32}{n:>10}"));

@@ -198,8 +198,9 @@ fn cases(gone: Option<&str>) -> Result<Vec<(Victim, &'static str)>, Failure> {
 /// Interval between progress reports during an exploration.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Explores every interleaving of each case, within `limits`, and prints the violations.
 fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, Failure> {
-    let mut sound = true;
+    let mut passed = true;
     for (victim, name) in cases {
         let began = Instant::now();
         let mut last_report = began;
@@ -218,7 +219,7 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
                 );
             }
         });
-        sound &= found.broken == 0;
+        passed &= found.broken == 0;
         for f in &found.findings {
             for v in &f.violations {
                 output::line(&format!("{name}: {v}"));
@@ -227,7 +228,7 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
         }
         report_explored(name, &found, began.elapsed().as_secs_f64(), json);
     }
-    Ok(if sound { 0 } else { 6 })
+    Ok(if passed { 0 } else { 6 })
 }
 
 fn report_explored(name: &str, found: &Exploration, seconds: f64, json: bool) {

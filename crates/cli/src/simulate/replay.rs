@@ -10,32 +10,32 @@ use std::path::Path;
 pub(super) fn run(
     source: &str,
     generator: &Generator,
-    part: &Selection,
+    selection: &Selection,
     save: Option<&Path>,
     hash_only: bool,
     json: bool,
 ) -> Result<u8, Failure> {
     let seed = source.parse::<u64>().ok();
-    let whole = match seed {
+    let scenario = match seed {
         Some(seed) => Configuration::draw(seed, &generator.task(seed)),
         None => std::fs::read_to_string(source)
             .map_err(|e| Failure::run(format!("cannot read {source}: {e}")))?
             .parse()
             .map_err(|e| Failure::usage(format!("cannot parse {source}: {e}")))?,
     };
-    let selected = whole.selected(part);
+    let selected = scenario.selected(selection);
     if let Some(path) = save {
         std::fs::write(path, selected.to_string())
             .map_err(|e| Failure::run(format!("cannot write {}: {e}", path.display())))?;
     }
     let (outcome, lines) = match seed {
-        Some(seed) if *part == Selection::default() => swarm::replay(seed, &whole.task),
+        Some(seed) if *selection == Selection::default() => swarm::replay(seed, &scenario.task),
         _ => swarm::run_configuration(&selected, true),
     };
     let hash = format!("{:016x}", outcome.transcript_hash);
     if json {
         let lines = if hash_only { Vec::new() } else { lines };
-        output::object("transcript", json!({"seed": whole.seed, "hash": hash, "lines": lines}));
+        output::object("transcript", json!({"seed": scenario.seed, "hash": hash, "lines": lines}));
     } else if hash_only {
         output::line(&hash);
     } else {
@@ -45,7 +45,7 @@ pub(super) fn run(
         output::line(&format!("transcript hash {hash}"));
     }
     let command = match seed {
-        Some(seed) => whole.task.replay_command(seed),
+        Some(seed) => scenario.task.replay_command(seed),
         None => format!("rgroups sim replay {source}"),
     };
     report(&outcome, &command, json);

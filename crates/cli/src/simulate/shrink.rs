@@ -6,8 +6,14 @@ use rgroups_sim::swarm::Task;
 use serde_json::json;
 use std::time::Duration;
 
-pub(super) fn shrink(seed: u64, task: &Task, within: Duration, json: bool) -> Result<u8, Failure> {
-    let found = swarm::shrink(seed, task, within, &mut |left| anstream::eprintln!("{left} events"));
+pub(super) fn shrink(
+    seed: u64,
+    task: &Task,
+    time_limit: Duration,
+    json: bool,
+) -> Result<u8, Failure> {
+    let found =
+        swarm::shrink(seed, task, time_limit, &mut |left| anstream::eprintln!("{left} events"));
     let Some(shrunk) = found else {
         return Err(Failure::run(format!("seed {seed} violates no invariant; nothing to shrink")));
     };

@@ -1,4 +1,5 @@
-//! Merges, state transfer and stability.
+//! Catalogue entries for merges, state transfer and stability. Each row gives a behaviour's id, its
+//! description and the tests that cover it.
 
 use crate::catalogue::Coverage::{Full, Partial};
 use crate::catalogue::{Behaviour, row};

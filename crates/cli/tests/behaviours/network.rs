@@ -1,4 +1,5 @@
-//! Concurrency, discovery and the network environment.
+//! Catalogue entries for concurrency, discovery and the network environment. Each row gives a
+//! behaviour's id, its description and the tests that cover it.
 
 use crate::catalogue::Coverage::{Full, Missing, Partial};
 use crate::catalogue::{Behaviour, row};

@@ -1,4 +1,5 @@
-//! Reliable delivery.
+//! Catalogue entries for reliable delivery. Each row gives a behaviour's id, its description and
+//! the tests that cover it.
 
 use crate::catalogue::Coverage::{Full, Partial};
 use crate::catalogue::{Behaviour, row};

@@ -1,4 +1,5 @@
-//! Remote procedure calls.
+//! Catalogue entries for remote procedure calls. Each row gives a behaviour's id, its description
+//! and the tests that cover it.
 
 use crate::catalogue::Coverage::Full;
 use crate::catalogue::{Behaviour, row};

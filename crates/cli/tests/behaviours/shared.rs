@@ -1,4 +1,5 @@
-//! Locks, counters and total order.
+//! Catalogue entries for locks, counters and total order. Each row gives a behaviour's id, its
+//! description and the tests that cover it.
 
 use crate::catalogue::Coverage::Full;
 use crate::catalogue::{Behaviour, row};

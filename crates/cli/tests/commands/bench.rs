@@ -1,4 +1,6 @@
 //! `bench`: benchmarks of members and bare sockets in separate processes, and result comparison.
+//!
+//! The "floor" is the baseline that bare sockets achieve with the same workload.
 
 use crate::common;
 

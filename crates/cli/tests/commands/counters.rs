@@ -29,8 +29,8 @@ const STACKS: [&str; 2] = [
 const LAYERS_WITH_SAME_METRICS: &[&str] =
     &["SHARED_LOOPBACK", "SHARED_LOOPBACK_PING", "MPING", "VERIFY_SUSPECT", "STATE_SOCK"];
 
-/// Requirements without a metric. They concern a message format, a setting or the result of an
-/// operation.
+/// Ids of the requirements (see `catalogue`) that have no metric. They concern a message format, a
+/// setting or the result of an operation.
 const REQUIREMENTS_WITHOUT_METRIC: &[&str] = &[
     "S0-7", "S0-9", "S0-10", "S0-14", "S0-15", "S0-18", "S0-19", "S0-26", "S1-4", "S1-5", "S1-7",
     "S1-13", "S1-14", "S1-15", "S2-2", "S2-4", "S2-5", "S2-6", "S2-7", "S2-14", "S2-15", "S2-16",

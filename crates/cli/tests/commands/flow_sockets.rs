@@ -50,23 +50,23 @@ impl Load {
         self.bytes / MESSAGE
     }
 
-    fn start(&self, net: &Net, command: &str, name: &str, how: &[&str]) -> Proc {
+    fn start(&self, net: &Net, command: &str, name: &str, options: &[&str]) -> Proc {
         let settings: Vec<&str> = self.settings.iter().map(String::as_str).collect();
-        net.start(command, name, &[how, &settings[..]].concat())
+        net.start(command, name, &[options, &settings[..]].concat())
     }
 
     /// Starts a member that receives the whole load.
-    fn receiver(&self, net: &Net, name: &str, how: &[&str]) -> Proc {
+    fn receiver(&self, net: &Net, name: &str, options: &[&str]) -> Proc {
         let count = self.messages().to_string();
-        self.start(net, "recv", name, &[how, &["--count", &count]].concat())
+        self.start(net, "recv", name, &[options, &["--count", &count]].concat())
     }
 
     /// Starts the sender, which waits for a view of `members` members.
-    fn sender(&self, net: &Net, members: usize, how: &[&str]) -> Proc {
+    fn sender(&self, net: &Net, members: usize, options: &[&str]) -> Proc {
         let (members, count) = (members.to_string(), self.messages().to_string());
         let size = MESSAGE.to_string();
         let load = ["--members", &members, "--count", &count, "--size", &size];
-        self.start(net, "send", "A", &[&load[..], &["--confirm", "600s"], how].concat())
+        self.start(net, "send", "A", &[&load[..], &["--confirm", "600s"], options].concat())
     }
 
     fn timeout(&self) -> Duration {
@@ -115,7 +115,7 @@ fn seconds(summary: &Value) -> f64 {
     summary["seconds"].as_f64().expect("a number")
 }
 
-/// S0-1 and S0-15: one receiver, unicasts.
+/// Checks that a sender of unicasts is throttled to its only receiver (S0-1, S0-15).
 fn one_receiver(net: &Net) {
     let load = Load::new(net);
     let mut b = load.receiver(net, "B", &["--summary", "--rate", &RATE.to_string()]);
@@ -136,7 +136,8 @@ fn tcp_sender_is_throttled_to_its_receiver() {
     one_receiver(&Net::tcp());
 }
 
-/// S0-16 and S0-18: the fast members receive no earlier than the slow member's credit allows.
+/// Checks that the fast members receive no earlier than the slow member's credit allows (S0-16,
+/// S0-18).
 fn slowest_of_group(net: &Net) {
     let load = Load::new(net);
     let mut b = load.receiver(net, "B", &["--summary"]);
@@ -163,8 +164,8 @@ fn tcp_group_is_throttled_to_its_slowest_member() {
     slowest_of_group(&Net::tcp());
 }
 
-/// S0-26: D stops reading its sockets, whose buffers are smaller than the credit. B and C still
-/// receive everything that the credit covers, and the rest once D resumes.
+/// D stops reading its sockets, whose buffers are smaller than the credit. B and C still receive
+/// everything that the credit covers, and the rest once D resumes (S0-26).
 fn paused_member(net: &Net) {
     let mut load = Load::new(net);
     let is_tcp = net.transport == "tcp";
@@ -208,7 +209,7 @@ fn tcp_paused_member_blocks_only_sends_beyond_credit() {
     paused_member(&Net::tcp());
 }
 
-/// S0-20: the connection between A and B breaks fifty times during a stream of multicasts.
+/// The connection between A and B breaks fifty times during a stream of multicasts (S0-20).
 #[test]
 fn tcp_connections_that_break_lose_nothing() {
     let full = std::env::var_os("RGROUPS_FLOW_MB").is_some();
@@ -225,13 +226,13 @@ fn tcp_connections_that_break_lose_nothing() {
             .expect("valid");
         block_on(Channel::builder(config).name(name).connect("breaks")).expect("joined")
     };
-    let (b, mut of_b) = join("B", addresses[1]);
-    let (a, mut of_a) = join("A", addresses[0]);
-    let loopback_reader = std::thread::spawn(move || while block_on(of_a.next()).is_some() {});
+    let (b, mut b_events) = join("B", addresses[1]);
+    let (a, mut a_events) = join("A", addresses[0]);
+    let loopback_reader = std::thread::spawn(move || while block_on(a_events.next()).is_some() {});
     let reader = std::thread::spawn(move || {
         let mut got = Vec::new();
         while got.len() < messages as usize {
-            match block_on(of_b.next()) {
+            match block_on(b_events.next()) {
                 Some(Event::Message(m)) => got.push(m.bytes().expect("bytes").to_vec()),
                 Some(_) => {}
                 None => break,

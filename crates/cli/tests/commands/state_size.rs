@@ -16,7 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Maximum growth of a process's memory during the transfer, in bytes.
-const MEMORY: u64 = 64_000_000;
+const MAX_MEMORY_GROWTH: u64 = 64_000_000;
 /// Bytes that may remain in intermediate buffers until more data follows.
 const BUFFERED: u64 = 2_000_000;
 
@@ -118,6 +118,7 @@ fn path(p: &Path) -> &str {
     p.to_str().expect("a name in ASCII")
 }
 
+/// Starts a provider of the state in `file`, and waits for the view of the members `all`.
 fn put(net: &Net, protocol: &str, name: &str, file: &Path, all: &[&str]) -> Proc {
     let more = [path(file), "--protocol", protocol];
     let mut put = net.start_words(&["state", "put"], name, &more);
@@ -125,6 +126,7 @@ fn put(net: &Net, protocol: &str, name: &str, file: &Path, all: &[&str]) -> Proc
     put
 }
 
+/// Starts member C, which fetches the state into `file`.
 fn get(net: &Net, protocol: &str, file: &Path) -> Proc {
     let within = format!("{}s", transfer_timeout().as_secs());
     let more = [path(file), "--protocol", protocol, "--within", &within];
@@ -167,7 +169,10 @@ fn needs_little_memory(protocol: &str) {
         more[0] / 1000,
         more[1] / 1000
     );
-    assert!(more.iter().all(|m| *m < MEMORY), "{protocol}: {more:?} bytes more than before");
+    assert!(
+        more.iter().all(|m| *m < MAX_MEMORY_GROWTH),
+        "{protocol}: {more:?} bytes more than before"
+    );
 }
 
 #[test]

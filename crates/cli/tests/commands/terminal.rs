@@ -21,9 +21,9 @@ fn chat(mcast_port: &str) -> Child {
     child
 }
 
-fn ended(child: &mut Child, within: Duration) -> Option<ExitStatus> {
+fn wait_for_exit(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
     let began = Instant::now();
-    while began.elapsed() < within {
+    while began.elapsed() < timeout {
         if let Some(status) = child.try_wait().expect("the child can be polled") {
             return Some(status);
         }
@@ -37,7 +37,7 @@ fn a_signal_ends_a_chat_that_waits_for_a_line() {
     let mut child = chat("UDP.mcast_port=45711");
     let signalled = Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
     assert!(signalled.expect("kill runs").success());
-    let status = ended(&mut child, Duration::from_secs(10));
+    let status = wait_for_exit(&mut child, Duration::from_secs(10));
     let _ = child.kill();
     assert_eq!(status.and_then(|s| s.code()), Some(143));
 }

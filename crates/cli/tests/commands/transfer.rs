@@ -29,10 +29,11 @@ fn receivers(net: &Net, count: u64) -> Vec<Proc> {
     vec![b, start("C")]
 }
 
-/// Runs one sender with the options `how` and two receivers, and compares their counts and hashes.
-fn transfer(net: &Net, messages: u64, bytes: u64, how: &[&str]) {
+/// Runs one sender with the given `options` and two receivers, and compares their counts and
+/// hashes.
+fn transfer(net: &Net, messages: u64, bytes: u64, options: &[&str]) {
     let receivers = receivers(net, messages);
-    let more = [&["--members", "3"], how].concat();
+    let more = [&["--members", "3"], options].concat();
     let sender = net.start("send", "A", &more);
     let sent = sender.end(TIMEOUT * 2);
     assert_eq!(sent.code, Some(0), "{}", sent.stderr);
@@ -63,8 +64,8 @@ fn factor() -> u64 {
 
 fn small_messages(net: &Net) {
     let count = 50_000 * factor();
-    let how = ["--count", &count.to_string(), "--size", "100"];
-    transfer(net, count, 100 * count, &how);
+    let options = ["--count", &count.to_string(), "--size", "100"];
+    transfer(net, count, 100 * count, &options);
 }
 
 #[test]

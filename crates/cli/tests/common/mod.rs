@@ -89,6 +89,7 @@ impl Net {
 pub(crate) struct Proc {
     child: Child,
     stdin: Option<ChildStdin>,
+    /// The lines of standard output, each with its arrival time.
     lines: Receiver<(Instant, String)>,
     stderr: Option<JoinHandle<String>>,
 }
@@ -146,10 +147,10 @@ impl Proc {
     /// Waits for the next JSON object that `wanted` accepts, and returns it with its arrival time.
     pub(crate) fn find(
         &mut self,
-        within: Duration,
+        timeout: Duration,
         wanted: impl Fn(&Value) -> bool,
     ) -> (Instant, Value) {
-        let end = Instant::now() + within;
+        let end = Instant::now() + timeout;
         let mut seen = String::new();
         loop {
             let left = end.saturating_duration_since(Instant::now());
@@ -161,7 +162,7 @@ impl Proc {
                     }
                     seen = line;
                 }
-                Err(RecvTimeoutError::Timeout) => panic!("no match in {within:?}; last: {seen}"),
+                Err(RecvTimeoutError::Timeout) => panic!("no match in {timeout:?}; last: {seen}"),
                 Err(RecvTimeoutError::Disconnected) => panic!("the command exited; last: {seen}"),
             }
         }
@@ -173,8 +174,8 @@ impl Proc {
     }
 
     /// Waits for the view of exactly these members.
-    pub(crate) fn view(&mut self, within: Duration, members: &[&str]) -> (Instant, Value) {
-        self.find(within, |v| v["type"] == "view" && names(v) == members)
+    pub(crate) fn view(&mut self, timeout: Duration, members: &[&str]) -> (Instant, Value) {
+        self.find(timeout, |v| v["type"] == "view" && names(v) == members)
     }
 
     /// Returns the process id.
@@ -211,12 +212,12 @@ impl Proc {
     }
 
     /// Waits for the process to exit.
-    pub(crate) fn end(mut self, within: Duration) -> Ended {
-        let deadline = Instant::now() + within;
+    pub(crate) fn end(mut self, timeout: Duration) -> Ended {
+        let deadline = Instant::now() + timeout;
         let status: ExitStatus = loop {
             match self.child.try_wait().expect("a child") {
                 Some(s) => break s,
-                None if Instant::now() >= deadline => panic!("still running after {within:?}"),
+                None if Instant::now() >= deadline => panic!("still running after {timeout:?}"),
                 None => std::thread::sleep(Duration::from_millis(2)),
             }
         };
@@ -239,6 +240,7 @@ impl Ended {
         self.stdout.iter().map(|l| serde_json::from_str(l).expect(l)).collect()
     }
 
+    /// Returns the first output object whose `type` is `kind`. Panics if there is none.
     pub(crate) fn object(&self, kind: &str) -> Value {
         let found = self.objects().into_iter().find(|o| o["type"] == kind);
         found.unwrap_or_else(|| panic!("no {kind} in {self:?}"))

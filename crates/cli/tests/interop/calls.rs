@@ -11,7 +11,9 @@ use rgroups::{Address, Channel, Config, Events, ObjectValue, block_on};
 struct Pair {
     java: Peer,
     rpc: Dispatcher,
+    /// The address of the Java member.
     j: Address,
+    /// The address of the Rust member.
     r: Address,
     _events: Events,
 }

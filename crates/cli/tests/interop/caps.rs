@@ -69,17 +69,18 @@ fn waits(rust: &Peer) -> BTreeMap<String, (u64, u64)> {
 /// Starts a Java and a Rust member with these values of `max_credits`.
 fn pair(transport: &'static str, java: u64, rust: u64) -> Option<(Peer, Peer)> {
     let world = World::new(transport)?;
-    let caps = |n: u64| ["MFC", "UFC"].map(|p| format!("{p}.max_credits={n}"));
-    let [mfc, ufc] = caps(java);
+    let credit_settings = |n: u64| ["MFC", "UFC"].map(|p| format!("{p}.max_credits={n}"));
+    let [mfc, ufc] = credit_settings(java);
     let java = world.stock_java("J", 0, &[&mfc, &ufc]);
     java.expect_line("^joined");
-    let [mfc, ufc] = caps(rust);
+    let [mfc, ufc] = credit_settings(rust);
     let rust = world.stock_rust("R", 1, &[&mfc, &ufc]);
     rust.expect_line("^view 1 J,R$");
     java.expect_line("^view 1 J,R$");
     Some((java, rust))
 }
 
+/// Sends one round of multicasts and unicasts, and waits until `to` has received them.
 fn load(from: &Peer, to: &Peer, round: u64) {
     for kind in ["multicast", "unicast"] {
         to.send_line(&format!("expect {kind} {} {}", from.name, round * MESSAGES));

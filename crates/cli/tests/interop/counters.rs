@@ -6,7 +6,7 @@ use crate::table::{Table, versions};
 use crate::world::World;
 use rgroups::{Channel, Config, block_on};
 
-const EACH: i64 = 10_000;
+const INCREMENTS: i64 = 10_000;
 
 fn rust_member(world: &World) -> Channel {
     let config =
@@ -32,33 +32,33 @@ fn java_value(java: &Peer, command: &str) -> i64 {
     value.unwrap_or_else(|| panic!("{command}: {:?}", java.lines().last()))
 }
 
-fn both_count(java: &Peer, channel: &Channel) {
+fn increment_on_both(java: &Peer, channel: &Channel) {
     let counter = channel.counter("orders");
-    java.send_line(&format!("increment orders {EACH}"));
+    java.send_line(&format!("increment orders {INCREMENTS}"));
     block_on(async {
-        for _ in 0..EACH {
+        for _ in 0..INCREMENTS {
             counter.increment().await.expect("the coordinator replies");
         }
     });
-    java.expect_line(&format!("^done increment orders {EACH}"));
-    assert_eq!(block_on(counter.get()), Ok(2 * EACH), "the value at the Rust member");
-    assert_eq!(java_value(java, "get orders"), 2 * EACH, "the value at the Java member");
+    java.expect_line(&format!("^done increment orders {INCREMENTS}"));
+    assert_eq!(block_on(counter.get()), Ok(2 * INCREMENTS), "the value at the Rust member");
+    assert_eq!(java_value(java, "get orders"), 2 * INCREMENTS, "the value at the Java member");
 }
 
 #[test]
 fn mixed_counter_is_exact_and_survives_the_coordinator() {
     let mut table = Table::new("counters");
-    let mut of = None;
+    let mut member_versions = None;
     for transport in ["udp", "tcp"] {
         let Some(world) = World::new(transport) else { return };
         table.line(&format!("\n## {}.xml with COUNTER\n\n| | |\n|---|---|", world.stack));
-        of = Some(java_first(&world, &mut table));
+        member_versions = Some(java_first(&world, &mut table));
         let Some(world) = World::new(transport) else { return };
         rust_first(&world, &mut table);
     }
-    if let Some(mut of) = of {
-        of.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));
-        table.print(&of);
+    if let Some(mut member_versions) = member_versions {
+        member_versions.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));
+        table.print(&member_versions);
     }
 }
 
@@ -66,13 +66,13 @@ fn java_first(world: &World, table: &mut Table) -> Vec<String> {
     let java = java(world);
     let channel = rust_member(world);
     java.expect_line("^view 1 J,R");
-    both_count(&java, &channel);
+    increment_on_both(&java, &channel);
     table.timed(&format!(
-        "Java is coordinator; both increment one counter {EACH} times, giving {}",
-        2 * EACH
+        "Java is coordinator; both increment one counter {INCREMENTS} times, giving {}",
+        2 * INCREMENTS
     ));
     let counter = channel.counter("orders");
-    assert_eq!(block_on(counter.compare_and_swap(2 * EACH, 5)), Ok(2 * EACH));
+    assert_eq!(block_on(counter.compare_and_swap(2 * INCREMENTS, 5)), Ok(2 * INCREMENTS));
     assert_eq!(java_value(&java, "cas orders 5 6"), 5);
     assert_eq!(java_value(&java, "cas orders 5 7"), 6, "the swap must fail");
     table.timed("each member compares and swaps the value that the other wrote");
@@ -88,13 +88,13 @@ fn rust_first(world: &World, table: &mut Table) {
     let channel = rust_member(world);
     let java = java(world);
     java.expect_line("^view 1 R,J");
-    both_count(&java, &channel);
+    increment_on_both(&java, &channel);
     table.timed(&format!(
-        "Rust is coordinator; both increment one counter {EACH} times, giving {}",
-        2 * EACH
+        "Rust is coordinator; both increment one counter {INCREMENTS} times, giving {}",
+        2 * INCREMENTS
     ));
     block_on(channel.close()).expect("leaves");
     java.expect_line("^view 2 J");
-    assert_eq!(java_value(&java, "increment orders 1"), 2 * EACH + 1);
+    assert_eq!(java_value(&java, "increment orders 1"), 2 * INCREMENTS + 1);
     table.timed("Rust leaves; the Java member continues from the same value");
 }

@@ -19,8 +19,8 @@ impl PartitionFilter {
 
     /// Returns the protocol's configuration, to be inserted above the transport.
     pub(crate) fn protocol(&self) -> ProtocolConfig {
-        let cut = self.clone();
-        ProtocolConfig::custom("CUT", move || cut.clone())
+        let filter = self.clone();
+        ProtocolConfig::custom("CUT", move || filter.clone())
     }
 }
 

@@ -104,7 +104,7 @@ impl MixedGroup {
     }
 
     /// Checks that all four replicas are equal, and returns their entries.
-    fn agree(&self) -> Vec<String> {
+    fn assert_replicas_equal(&self) -> Vec<String> {
         let first = rust_entries(&self.rust[0]);
         assert_eq!(rust_entries(&self.rust[1]), first);
         for j in &self.java {
@@ -152,7 +152,7 @@ fn java_changes(group: &MixedGroup, table: &mut Table) {
                 "{change}"
             );
         }
-        group.agree();
+        group.assert_replicas_equal();
         table.line(&format!("| Java | `{change}` | `{result}` | `{}` |", then.unwrap_or("-")));
     }
 }
@@ -162,7 +162,7 @@ fn rust_changes(group: &MixedGroup, table: &mut Table) {
     let (k, n) = (|| ObjectValue::Str("k".into()), ObjectValue::Int);
     let shown = |v: Option<ObjectValue>| v.as_ref().map_or_else(|| "null".to_owned(), text);
     let mut row = |operation: &str, result: String| {
-        group.agree();
+        group.assert_replicas_equal();
         let then = map.get(&k()).expect("a value").as_ref().map_or_else(|| "-".to_owned(), text);
         table.line(&format!("| Rust | `{operation}` | `{result}` | `{then}` |"));
         (result, then)
@@ -186,7 +186,7 @@ fn rust_changes(group: &MixedGroup, table: &mut Table) {
 }
 
 /// All four members write the same ten keys concurrently.
-fn all_change(group: &MixedGroup, table: &mut Table) {
+fn write_concurrently(group: &MixedGroup, table: &mut Table) {
     const TIMES: i32 = 100;
     let began = Instant::now();
     thread::scope(|scope| {
@@ -202,7 +202,7 @@ fn all_change(group: &MixedGroup, table: &mut Table) {
             });
         }
     });
-    let entries = group.agree().len();
+    let entries = group.assert_replicas_equal().len();
     table.line(&format!(
         "\nEach member made {TIMES} concurrent writes to ten keys in {:.1} s. All replicas have \
          the same {entries} entries.",
@@ -218,7 +218,7 @@ fn two_members_of_each_kind_share_a_map() {
         let Some(world) = World::new(transport) else { return };
         let world = world.with_total_order();
         let group = MixedGroup::new(&world, first);
-        let entries = group.agree();
+        let entries = group.assert_replicas_equal();
         assert_eq!(entries.len(), 8, "joining members must have the initial entries: {entries:?}");
         table.line(&format!(
             "\n## {transport}.xml with SEQUENCER\n\nThe first member runs {}. The others \
@@ -228,7 +228,7 @@ fn two_members_of_each_kind_share_a_map() {
         ));
         java_changes(&group, &mut table);
         rust_changes(&group, &mut table);
-        all_change(&group, &mut table);
+        write_concurrently(&group, &mut table);
         of = Some(versions(&group.java[..1]));
     }
     if let Some(mut of) = of {

@@ -28,7 +28,9 @@ const SHOWN_BELOW: usize = 100;
 struct Stream {
     messages: u64,
     bytes: u64,
+    /// How often a sequence number did not follow its predecessor.
     disorder: u64,
+    /// The sequence number expected next.
     next: Option<u64>,
     hash: Sha256,
 }
@@ -69,8 +71,9 @@ struct Ledger {
 struct Member {
     channel: Channel,
     ledger: Arc<Mutex<Ledger>>,
+    /// Whether the member has stopped consuming events (the `pause` command).
     paused: Arc<watch::Sender<bool>>,
-    cut: PartitionFilter,
+    partition_filter: PartitionFilter,
 }
 
 /// Runs the member and exits the process if `MEMBER_ENV` is set. Otherwise returns immediately.
@@ -90,7 +93,7 @@ pub(crate) fn run_if_requested() {
 }
 
 /// Loads a JGroups configuration file with the same properties that the Java members get.
-fn config(words: &[&str], cut: &PartitionFilter) -> Config {
+fn config(words: &[&str], partition_filter: &PartitionFilter) -> Config {
     let file = std::path::Path::new(words[0]).file_name().and_then(|f| f.to_str());
     let udp = !file.is_some_and(|f| f.starts_with("tcp"));
     let transport = if udp { "UDP" } else { "TCP" };
@@ -104,7 +107,7 @@ fn config(words: &[&str], cut: &PartitionFilter) -> Config {
     let file = loader.load(words[0]).expect("a valid JGroups file");
     let discard: ProtocolConfig = DiscardConfig::default().into();
     let plan = file.plan().clone().insert_above(transport, discard);
-    let plan = plan.insert_above(transport, cut.protocol());
+    let plan = plan.insert_above(transport, partition_filter.protocol());
     words[4..].iter().fold(Config::from_plan(plan), |config, setting| {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         if name == "states" {
@@ -116,13 +119,13 @@ fn config(words: &[&str], cut: &PartitionFilter) -> Config {
 }
 
 async fn run(words: &[&str]) {
-    let cut = PartitionFilter::default();
-    let builder = Channel::builder(config(words, &cut)).name(words[2]);
+    let partition_filter = PartitionFilter::default();
+    let builder = Channel::builder(config(words, &partition_filter)).name(words[2]);
     emit(&format!("versions rgroups {}", env!("CARGO_PKG_VERSION")));
     let (channel, events) = builder.connect(words[1]).await.expect("a group to join");
     emit("joined");
     let paused = Arc::new(watch::Sender::new(false));
-    let member = Member { channel, ledger: Arc::default(), paused, cut };
+    let member = Member { channel, ledger: Arc::default(), paused, partition_filter };
     tokio::spawn(member.clone().read(events));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut steady = None;
@@ -209,8 +212,9 @@ impl Member {
             }
             ["ignore", ref names @ ..] => {
                 let ledger = self.ledger();
-                self.cut.ignore(names.iter().map(|name| ledger.known[*name]));
+                self.partition_filter.ignore(names.iter().map(|name| ledger.known[*name]));
             }
+            // Sends a unicast to a member that may be outside the current view.
             ["beyond", to, text] => {
                 let to = self.ledger().known[to];
                 if let Err(e) = self.channel.send(Message::unicast(to, text.to_owned())).await {
@@ -236,6 +240,7 @@ impl Member {
                 let state = fetched.await.expect("a state").expect("another member provides it");
                 emit(&format!("state {}", single_payload_summary(state.bytes())));
             }
+            // Like `fetch`, but reports a failure instead of panicking.
             ["tries", from] => {
                 let request = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
                 match request.await {

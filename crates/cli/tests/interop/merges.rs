@@ -211,7 +211,7 @@ impl<'a> Round<'a> {
     /// outside the sender's view were delivered at Java and at Rust members. Only Java members send
     /// them, because JGroups keeps its connections.
     fn check(&self, merged: &[String]) -> [u64; 2] {
-        let (mut cuts, mut late) = (BTreeMap::new(), [0; 2]);
+        let (mut resume_seqnos, mut late) = (BTreeMap::new(), [0; 2]);
         for (i, m) in self.members.iter().enumerate() {
             let lines = m.lines();
             let (apart, together) =
@@ -248,7 +248,8 @@ impl<'a> Round<'a> {
                     first >= apart,
                     "{context}: {first} was sent before {apart}, during the partition"
                 );
-                let same = *cuts.entry((from.name.as_str(), &m.name[1..])).or_insert(first);
+                let same =
+                    *resume_seqnos.entry((from.name.as_str(), &m.name[1..])).or_insert(first);
                 assert_eq!(first, same, "{context}: receivers resumed at different multicasts");
                 let ordered = unicasts.concat().windows(2).all(|w| w[0] < w[1]);
                 assert!(ordered, "unicasts to {context}: {unicasts:?}");

@@ -13,6 +13,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Transcript {
     lines: Mutex<(Vec<String>, Outputs)>,
+    /// Signalled when a line is added or an output stream ends.
     more: Condvar,
 }
 
@@ -41,8 +42,8 @@ impl Transcript {
 
     /// Waits for the first line at or after index `start` that matches `text`, and returns its
     /// index and content.
-    fn find(&self, text: &str, start: usize, within: Duration) -> Result<(usize, String), String> {
-        let end = Instant::now() + within;
+    fn find(&self, text: &str, start: usize, timeout: Duration) -> Result<(usize, String), String> {
+        let end = Instant::now() + timeout;
         let (mut transcript, mut seen) = (self.lock(), start);
         loop {
             if let Some(i) = transcript.0.iter().skip(seen).position(|l| matches(l, text)) {
@@ -51,7 +52,7 @@ impl Transcript {
             seen = seen.max(transcript.0.len());
             let left = end.saturating_duration_since(Instant::now());
             let why = match (left.is_zero(), transcript.1.ended) {
-                (true, _) => format!("within {within:?}"),
+                (true, _) => format!("within {timeout:?}"),
                 (_, 2) => "before it exited".into(),
                 _ => {
                     transcript = self
@@ -105,9 +106,9 @@ impl Peer {
     }
 
     /// Like `expect_line`, with an explicit timeout.
-    pub(crate) fn expect_within(&self, text: &str, within: Duration) -> String {
+    pub(crate) fn expect_within(&self, text: &str, timeout: Duration) -> String {
         let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
-        match self.transcript.find(text, *at, within) {
+        match self.transcript.find(text, *at, timeout) {
             Ok((found, line)) => {
                 *at = found + 1;
                 line
@@ -117,13 +118,13 @@ impl Peer {
     }
 
     /// Waits for a matching line anywhere in the output, including lines already skipped.
-    pub(crate) fn expect_any(&self, text: &str, within: Duration) -> String {
-        self.transcript.find(text, 0, within).map_or_else(|e| panic!("{} {e}", self.name), |f| f.1)
+    pub(crate) fn expect_any(&self, text: &str, timeout: Duration) -> String {
+        self.transcript.find(text, 0, timeout).map_or_else(|e| panic!("{} {e}", self.name), |f| f.1)
     }
 
     /// Returns whether a matching line has been printed or appears before the timeout.
-    pub(crate) fn prints(&self, text: &str, within: Duration) -> bool {
-        self.transcript.find(text, 0, within).is_ok()
+    pub(crate) fn prints(&self, text: &str, timeout: Duration) -> bool {
+        self.transcript.find(text, 0, timeout).is_ok()
     }
 
     /// Sends a command, waits for its completion, and returns the lines printed meanwhile.

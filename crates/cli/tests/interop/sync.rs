@@ -117,7 +117,8 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
     assert_eq!((outcome.end, outcome.by_stability), (SyncEnd::Complete, vec![java_member]));
 }
 
-/// Once a sender has used both streams, its synchronous multicasts carry an extra header.
+/// Under total order, a sender has two streams of multicasts: ordered and unordered. Once it has
+/// used both, its synchronous multicasts carry an extra header with its stream positions.
 #[test]
 fn a_java_member_ignores_stream_positions_under_total_order() {
     let Some(world) = World::new("udp") else { return };

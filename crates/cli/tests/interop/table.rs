@@ -10,6 +10,7 @@ pub(crate) struct Table {
     name: String,
     rows: String,
     began: Instant,
+    /// The start of the step that the next timed row reports.
     phase: Instant,
 }
 

@@ -20,9 +20,11 @@ struct Member {
     name: String,
     host: usize,
     proc: Option<Proc>,
+    /// The number of messages sent, known once the member has stopped sending.
     sent: Option<u64>,
     /// By sender: the message count, the last sequence number and the number of discontinuities.
     got: BTreeMap<String, [u64; 3]>,
+    /// The installed views: the member names, and whether the view results from a merge.
     views: Vec<(Vec<String>, bool)>,
     warnings: String,
 }

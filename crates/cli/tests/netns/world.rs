@@ -1,4 +1,4 @@
-//! Five hosts on two bridges: hosts 1 to 3 on bridge `here`, hosts 4 and 5 on bridge `actual`.
+//! Five hosts on two bridges: hosts 1 to 3 on bridge `here`, hosts 4 and 5 on bridge `there`.
 
 use crate::common::{Proc, names};
 use serde_json::Value;
@@ -83,6 +83,7 @@ impl Drop for Namespace {
 pub(crate) struct World {
     /// `udp` or `tcp`.
     pub(crate) transport: &'static str,
+    /// The namespace that contains both bridges.
     switch: Namespace,
     hosts: Vec<Namespace>,
 }

@@ -1,5 +1,5 @@
-//! S0-22 to S0-25: stable messages are purged, stability runs by time and by volume, and a lagging
-//! member is named.
+//! Stable messages are purged, stability rounds are triggered by time and by volume, and a lagging
+//! member is named (S0-22 to S0-25).
 
 use crate::s2::lone::{IsolatedMember, tagged, view_of};
 use crate::s2::{SECOND, cast, gauge, group, has_full_view, id, reporting_after};

@@ -1,4 +1,4 @@
-//! S0-21: members retain received messages and retransmit them after the sender has crashed. The
+//! Members retain received messages and retransmit them after the sender has crashed (S0-21). The
 //! "tail" is the last multicasts of the crashed sender, and the "holder" is the only survivor that
 //! received them.
 

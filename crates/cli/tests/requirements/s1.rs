@@ -1,4 +1,5 @@
-//! S1: a sender waits until the receivers have acknowledged its message.
+//! Synchronous sends: a sender waits until the receivers have acknowledged its message (requirement
+//! group S1).
 
 use crate::world::*;
 use rgroups_core::plan::StackPlan;
@@ -61,7 +62,7 @@ fn success_under_heavy_loss_means_all_members_received() {
         let mut c = group_of(n, 21, without_failure_detection());
         c.set_links(Link { loss: 0.6, ..Link::lan() });
         let number = last_seqno(&c) + 1;
-        let m = send(&mut c, "A", &waiting(no_timeout(level)));
+        let m = send(&mut c, "A", &sync_multicast(no_timeout(level)));
         complete(&mut c, m, SECOND * 300);
         let end = ended(&c, m).expect("the wait has ended").0;
         for i in 1..n {
@@ -103,12 +104,12 @@ fn unrequested_retransmissions(c: &Cluster, number: i64) -> usize {
     repeats
 }
 
-/// Experiment X1: with `timeout=0` and all traffic dropped, JGroups' `send` returned normally after
-/// 1.85 s.
+/// With `timeout=0` and all traffic dropped, JGroups' `send` returned normally after 1.85 s
+/// (experiment X1 in `catalogue`).
 fn total_loss_never_reports_success() {
     let mut c = group_of(2, 22, without_failure_detection().without("MERGE3"));
     c.partition(&[&["A"], &["B"]]);
-    let m = send(&mut c, "A", &waiting(no_timeout(SyncLevel::OnReceive)));
+    let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnReceive)));
     c.run_for(SECOND * 600);
     assert!(ended(&c, m).is_none());
     c.heal();
@@ -116,9 +117,9 @@ fn total_loss_never_reports_success() {
     assert!(delivered_at(&c, "B", m).is_some());
 }
 
-/// Experiment X6: JGroups ran RSVP with a timeout of 3 s above MFC, which held the message for 5 s,
-/// and all traffic was dropped. `send` returned normally after 5.0 s, and no receiver had the
-/// message.
+/// JGroups ran RSVP with a timeout of 3 s above MFC, which held the message for 5 s, and all
+/// traffic was dropped. `send` returned normally after 5.0 s, and no receiver had the message
+/// (experiment X6 in `catalogue`).
 fn a_message_that_was_never_admitted_is_not_sent() {
     let mut c = group_of(2, 23, StackPlan::udp().with("MFC", "max_credits", "10000"));
     busy(&mut c, "B", true);
@@ -142,7 +143,7 @@ fn a_message_that_was_never_admitted_is_not_sent() {
 fn a_crash_ends_the_wait_with_the_view_that_shows_it() {
     let mut c = group(3, 24);
     busy(&mut c, "C", true);
-    let m = send(&mut c, "A", &waiting(no_timeout(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
     c.run_for(SECOND);
     c.crash("C");
     complete(&mut c, m, SECOND * 20);
@@ -161,7 +162,7 @@ fn a_crash_ends_the_wait_with_the_view_that_shows_it() {
 fn suspicion_alone_does_not_end_the_wait() {
     let mut c = group(3, 25);
     busy(&mut c, "C", true);
-    let m = send(&mut c, "A", &waiting(no_timeout(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
     let pattern =
         Pattern { from: c.host("C"), protocol: Some("FD_ALL3".into()), ..Pattern::default() };
     c.add_rule(Rule::new(pattern, Action::Drop, None));
@@ -186,7 +187,7 @@ fn close_ends_the_wait_and_lists_missing_members() {
     let mut c = group(3, 26);
     busy(&mut c, "B", true);
     busy(&mut c, "C", true);
-    let m = send(&mut c, "A", &waiting(no_timeout(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
     c.run_for(SECOND);
     c.leave("A");
     wait(&mut c, m, SECOND * 20);
@@ -201,7 +202,7 @@ fn duplicate_acknowledgements_are_harmless() {
     let mut c = group(3, 27);
     c.set_links(Link { duplication: 1.0, ..Link::lan() });
     for level in [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver] {
-        let m = send(&mut c, "A", &waiting(sync(level)));
+        let m = send(&mut c, "A", &sync_multicast(sync(level)));
         complete(&mut c, m, SECOND);
         assert_eq!(outcome(&c, m).expect("the wait has ended").acknowledged.len(), 3);
     }
@@ -238,8 +239,8 @@ fn each_sync_send_has_its_own_timeout() {
     let mut c = group(3, 29);
     c.freeze("C");
     let s = |t| AckOptions { timeout: Some(t), ..sync(SyncLevel::OnReceive) };
-    let short = send(&mut c, "A", &waiting(s(MS * 200)));
-    let long = send(&mut c, "A", &waiting(s(SECOND * 10)));
+    let short = send(&mut c, "A", &sync_multicast(s(MS * 200)));
+    let long = send(&mut c, "A", &sync_multicast(s(SECOND * 10)));
     let took = wait(&mut c, short, SECOND);
     assert!(took >= MS * 200 && took <= MS * 205, "{took:?}");
     let o = outcome(&c, short).expect("the wait has ended");

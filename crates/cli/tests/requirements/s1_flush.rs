@@ -1,5 +1,5 @@
-//! S1-1: a flush waits until every member has the earlier messages of all members. Tests its
-//! guarantee and cost.
+//! The guarantee and cost of a flush, which waits until every member has the earlier messages of
+//! all members (S1-1).
 
 use crate::world::*;
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
@@ -103,7 +103,7 @@ fn a_flush_costs_four_messages_for_each_other_member() {
         c.run_for(SECOND * 10);
         let others = n as u64 - 1;
         c.start_census();
-        let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+        let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);
         let (before, per_sender) = (rsvp_message_count(&c), total_message_count(&c));
         assert_eq!(before, 2 * others, "one message and one acknowledgement per other member");

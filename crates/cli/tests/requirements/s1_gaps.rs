@@ -1,4 +1,7 @@
-//! S1: losses before a synchronous message, synchronous unicasts, and subsets of receivers.
+//! Losses before a synchronous message, synchronous unicasts, and subsets of receivers (requirement
+//! group S1).
+//!
+//! An "announcement" is NAKACK2's HIGHEST_SEQNO message, which carries the sender's last seqno.
 
 use crate::world::*;
 use rgroups_core::plan::StackPlan;
@@ -125,7 +128,7 @@ fn gap_before_a_sync_message_is_requested_promptly() {
     for _ in 0..3 {
         cast(&mut c, "A", 100);
     }
-    let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
     let took = complete(&mut c, m, SECOND);
     // The longest round trip on this network is 0.6 ms, and each end needs one event-loop
     // iteration. A message that was only reordered gets one millisecond to arrive.
@@ -150,7 +153,7 @@ fn lost_for_three_seconds(oob: bool) -> (Duration, Duration) {
     lose(&mut c, "B", missing, None);
     lose_kind(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
     cast(&mut c, "A", 100);
-    let how = |level| Outgoing { oob, ..waiting(sync(level)) };
+    let how = |level| Outgoing { oob, ..sync_multicast(sync(level)) };
     let received = send(&mut c, "A", &how(SyncLevel::OnReceive));
     let contiguous = send(&mut c, "A", &how(SyncLevel::OnContiguous));
     let delivered = send(&mut c, "A", &how(SyncLevel::OnDeliver));
@@ -167,8 +170,8 @@ fn contiguous_ack_waits_for_earlier_messages() {
     assert!(received <= ROUND_TRIP && contiguous >= SECOND * 3, "{received:?} {contiguous:?}");
 }
 
-/// In experiment X4, JGroups returned after 8 ms, when only the out-of-band message had been
-/// received.
+/// In the same scenario, JGroups returned after 8 ms, when only the out-of-band message had been
+/// received (experiment X4 in `catalogue`).
 fn contiguous_ack_of_oob_message_waits_for_earlier_ones() {
     let (received, contiguous) = lost_for_three_seconds(true);
     assert!(received <= ROUND_TRIP && contiguous >= SECOND * 3, "{received:?} {contiguous:?}");
@@ -182,7 +185,7 @@ fn crash_after_a_contiguous_send_leaves_no_gap() {
         lose(&mut c, "D", next + 1, Some(1));
         let mut all: Vec<MessageId> = (0..3).map(|_| cast(&mut c, "A", 100)).collect();
         let s = AckOptions { timeout: None, ..sync(SyncLevel::OnContiguous) };
-        all.push(send(&mut c, "A", &waiting(s)));
+        all.push(send(&mut c, "A", &sync_multicast(s)));
         let last = all[3];
         while ended(&c, last).is_none() {
             c.run_for(MS / 10);
@@ -232,8 +235,8 @@ fn a_unicast_whose_receiver_dies_ends_with_left() {
     }
 }
 
-/// Experiment X2: with UNICAST3 in the stack and all traffic dropped, JGroups' `send` returned
-/// normally after 0 ms.
+/// With UNICAST3 in the stack and all traffic dropped, JGroups' `send` returned normally after 0 ms
+/// (experiment X2 in `catalogue`).
 fn lost_sync_unicast_times_out() {
     for plan in unicast_stacks() {
         let mut c = group_of(2, 50, plan);
@@ -251,7 +254,7 @@ fn subset_send_waits_only_for_the_subset() {
         c.history().id(c.incarnation(member).expect("the member is running"))
     };
     let to = Some(vec![id(&c, "B"), id(&c, "D")]);
-    let m = send(&mut c, "A", &waiting(AckOptions { to, ..sync(SyncLevel::OnDeliver) }));
+    let m = send(&mut c, "A", &sync_multicast(AckOptions { to, ..sync(SyncLevel::OnDeliver) }));
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
     c.resume("C");
     c.run_for(SECOND * 5);

@@ -1,4 +1,5 @@
-//! S4: synchronous messages.
+//! Synchronous sends: how a wait ends, and what each acknowledgement level guarantees (requirement
+//! group S4).
 
 use crate::world::*;
 use rgroups_core::SyncLevel;
@@ -25,7 +26,7 @@ crate::tests![
 
 fn a_wait_ends_with_all_acknowledged() {
     let mut c = group(3, 1);
-    let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
     assert_eq!(outcome(&c, m).expect("the wait has ended").acknowledged.len(), 3);
 }
@@ -36,7 +37,7 @@ fn sync_send_times_out_and_lists_missing_members() {
     let m = send(
         &mut c,
         "A",
-        &waiting(AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnReceive) }),
+        &sync_multicast(AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnReceive) }),
     );
     let took = wait(&mut c, m, SECOND * 2);
     assert!(took >= SECOND && took <= SECOND + MS * 5, "{took:?}");
@@ -48,7 +49,11 @@ fn sync_send_times_out_and_lists_missing_members() {
 fn a_wait_ends_when_the_channel_is_closed() {
     let mut c = group(3, 3);
     c.freeze("C");
-    let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }));
+    let m = send(
+        &mut c,
+        "A",
+        &sync_multicast(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }),
+    );
     c.run_for(SECOND);
     c.leave("A");
     wait(&mut c, m, SECOND * 20);
@@ -59,15 +64,19 @@ fn a_wait_ends_when_the_channel_is_closed() {
 fn a_wait_ends_when_the_last_missing_member_leaves() {
     let mut c = group(3, 4);
     c.power_off("C");
-    let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }));
+    let m = send(
+        &mut c,
+        "A",
+        &sync_multicast(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }),
+    );
     complete(&mut c, m, SECOND * 120);
     let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.acknowledged.len(), o.left.len()), (2, 1));
 }
 
-/// S4-2: sends three messages and then a synchronous one. The check uses the history at the end of
-/// the wait, so later deliveries and consumption do not count. In experiment X4, JGroups returned
-/// immediately with only the last, out-of-band message delivered.
+/// Sends three messages and then a synchronous one. The check uses the history at the end of the
+/// wait, so later deliveries and consumption do not count. JGroups returned immediately with only
+/// the last, out-of-band message delivered (experiment X4 in `catalogue`).
 fn sync_send_covers_all_earlier_messages() {
     for seed in 0..crate::amount(50, 1_000, "seeds") {
         let mut c = group(4, seed);
@@ -103,8 +112,8 @@ fn sync_send_covers_all_earlier_messages() {
 fn each_message_waits_for_its_own_level() {
     let mut c = group(2, 5);
     busy(&mut c, "B", true);
-    let early = send(&mut c, "A", &waiting(sync(SyncLevel::OnReceive)));
-    let late = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+    let early = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnReceive)));
+    let late = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
     assert!(complete(&mut c, early, SECOND) <= ROUND_TRIP);
     c.run_for(SECOND * 2);
     assert!(outcome(&c, late).is_none(), "nothing was consumed");
@@ -119,7 +128,7 @@ fn on_receive_does_not_wait_for_a_busy_application() {
     busy(&mut c, "B", true);
     cast(&mut c, "A", 100);
     c.run_for(SECOND);
-    let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnReceive)));
+    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnReceive)));
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
 }
 
@@ -148,7 +157,7 @@ fn on_receive_does_not_wait_for_a_gap() {
 fn messages_in_a_batch_are_acknowledged_individually() {
     let mut c = group(2, 8);
     c.consumption("B", rgroups_sim::cluster::Consumption::Rate(10_000));
-    let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
     let rest: Vec<MessageId> = (0..99).map(|_| cast(&mut c, "A", 100)).collect();
     let took = complete(&mut c, m, SECOND);
     assert!(took <= MS * 10 + ROUND_TRIP, "{took:?}");
@@ -161,7 +170,7 @@ fn messages_in_a_batch_are_acknowledged_individually() {
 fn delivered_means_consumed_not_queued() {
     let mut c = group(2, 9);
     busy(&mut c, "B", true);
-    let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
     c.run_for(SECOND * 3);
     assert!(delivered_at(&c, "B", m).is_some(), "the message is in the event queue");
     assert!(outcome(&c, m).is_none());
@@ -174,7 +183,7 @@ fn failed_callback_is_reported_to_the_sender() {
     let mut c = group(3, 11);
     c.failing("C", true);
     for level in [SyncLevel::OnDeliver, SyncLevel::OnContiguous] {
-        let m = send(&mut c, "A", &waiting(sync(level)));
+        let m = send(&mut c, "A", &sync_multicast(sync(level)));
         complete(&mut c, m, SECOND);
         let o = outcome(&c, m).expect("the wait has ended");
         let failed: Vec<String> = o.failed.iter().map(|m| c.history().name_of(*m)).collect();
@@ -188,19 +197,23 @@ fn failed_callback_is_reported_to_the_sender() {
     c.failing("C", false);
     // The first of these sends covers the second failure, which has not been reported yet.
     for (failed, acknowledged) in [(1, 2), (0, 3)] {
-        let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+        let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);
         let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!((o.failed.len(), o.acknowledged.len()), (failed, acknowledged));
     }
 }
 
-/// Experiment X1: without a timeout and with all traffic dropped, JGroups returned normally after
-/// 1.85 s.
+/// Without a timeout and with all traffic dropped, JGroups returned normally after 1.85 s
+/// (experiment X1 in `catalogue`).
 fn a_wait_without_timeout_outlasts_an_hour() {
     let mut c = group_of(2, 10, without_failure_detection());
     c.freeze("B");
-    let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) }));
+    let m = send(
+        &mut c,
+        "A",
+        &sync_multicast(AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) }),
+    );
     c.run_for(SECOND * 3600);
     assert!(ended(&c, m).is_none());
     c.resume("B");

@@ -60,7 +60,7 @@ pub(crate) fn send(c: &mut Cluster, from: &str, how: &Outgoing) -> MessageId {
 }
 
 /// Returns a synchronous regular multicast of 100 bytes.
-pub(crate) fn waiting(s: AckOptions) -> Outgoing {
+pub(crate) fn sync_multicast(s: AckOptions) -> Outgoing {
     Outgoing { sync: Some(s), ..Outgoing::new(None, 100) }
 }
 

@@ -1,4 +1,4 @@
-//! The edge for UDP and the in-process hub, which sends each packet as one datagram.
+//! Packet I/O for UDP and the in-process transport, which sends each packet as one datagram.
 
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
@@ -16,7 +16,9 @@ pub(super) const MAX_DATAGRAM: usize = 65_507;
 /// Converts between packets and datagrams.
 #[derive(Debug)]
 pub(super) struct Datagrams {
+    /// The source address of this member's datagrams.
     own: SocketAddr,
+    /// The maximum datagram size, in bytes.
     max: usize,
     buffer: FrameBuffer,
 }

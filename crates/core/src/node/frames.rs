@@ -8,7 +8,9 @@ use bytes::{Bytes, BytesMut};
 /// The contents of an outgoing packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Packet<'a> {
+    /// Individual messages.
     Frame(&'a OutFrame),
+    /// Consecutive multicasts that differ only in payload and sequence number.
     Run(&'a OutRun),
 }
 

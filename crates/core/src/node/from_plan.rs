@@ -14,7 +14,7 @@ impl Node {
     pub fn new(plan: &StackPlan, env: NodeEnv) -> Result<Node, Vec<PlanProblem>> {
         let layers = plan.build()?;
         let transport = plan.transport();
-        // The edge treats a custom transport as a datagram transport.
+        // A custom transport is treated as a datagram transport.
         let kind = transport.as_ref().map_or(TransportKind::Udp, TransportConfig::kind);
         let links = match &transport {
             Some(TransportConfig::Tcp(c)) => LinkConfig::from(c),

@@ -58,17 +58,19 @@ impl LinkConfig {
     pub const SMALL: usize = 2048;
     /// The limit, in bytes, on frames that are retained in case the peer rejects the connection,
     /// and on frames that wait for a connection.
-    pub(super) const MAX_KEPT_BYTES: usize = 4 << 20;
-    /// The time for which an outgoing connection is young, so that the peer may still reject it.
+    pub(super) const MAX_RESEND_BYTES: usize = 4 << 20;
+    /// The time after an outgoing connection opens during which the peer may still reject it
+    /// ([`Phase::Young`]).
     pub(super) const REJECTION_WINDOW: Duration = Duration::from_secs(2);
-    /// The time for which a rival is watched before it replaces the outgoing connection.
+    /// The time after which a competing incoming connection that is still open replaces the
+    /// outgoing one.
     pub(super) const RIVAL_WATCH_TIME: Duration = Duration::from_millis(500);
     /// The time to wait for the peer's connection after it has rejected the outgoing one.
     pub(super) const PEER_CONNECT_WAIT: Duration = Duration::from_millis(250);
     /// The backoff after the first failed attempt. Each further failure doubles it.
     pub(super) const FIRST_BACKOFF: Duration = Duration::from_millis(100);
     /// The maximum backoff.
-    pub(super) const LAST_BACKOFF: Duration = Duration::from_secs(1);
+    pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 }
 
 /// An event on the connection to a peer. A peer is identified by its listening address.
@@ -144,23 +146,23 @@ pub(super) struct Link {
     /// Bytes handed to the driver and not yet written.
     pub(super) in_flight: usize,
     /// Frames to retransmit on the peer's connection if the peer rejects this one.
-    pub(super) kept: Kept,
+    pub(super) resend_buffer: ResendBuffer,
 }
 
 impl Link {
     /// Creates an incoming connection whose handshake is complete.
     pub(super) fn accepted(conn: ConnId, order: u64, decoder: StreamDecoder, since: Time) -> Self {
         let (origin, phase) = (Origin::Incoming(order), Phase::Established);
-        let (used, in_flight, kept) = (since, 0, Kept::default());
-        Self { conn, origin, phase, since, used, decoder, in_flight, kept }
+        let (used, in_flight, resend_buffer) = (since, 0, ResendBuffer::default());
+        Self { conn, origin, phase, since, used, decoder, in_flight, resend_buffer }
     }
 
     /// Creates an outgoing connection that is being opened.
     pub(super) fn connecting(conn: ConnId, max_frame: usize, since: Time) -> Self {
         let (origin, phase) = (Origin::Outgoing, Phase::Connecting);
         let decoder = StreamDecoder::connector(max_frame);
-        let (used, in_flight, kept) = (since, 0, Kept::default());
-        Self { conn, origin, phase, since, used, decoder, in_flight, kept }
+        let (used, in_flight, resend_buffer) = (since, 0, ResendBuffer::default());
+        Self { conn, origin, phase, since, used, decoder, in_flight, resend_buffer }
     }
 
     /// Passes a frame to the driver, or drops it if the send queue is full.
@@ -179,7 +181,7 @@ impl Link {
         self.in_flight += frame.len();
         if self.phase != Phase::Established {
             // If the buffer is full, the reliable protocols recover the frame.
-            let _kept = self.kept.push(frame.clone());
+            let _buffered = self.resend_buffer.push(frame.clone());
         }
         out.write(self.conn, frame);
     }
@@ -187,7 +189,7 @@ impl Link {
     /// Returns whether the send queue can take a frame of `len` bytes.
     fn has_capacity(&self, len: usize, config: &LinkConfig) -> bool {
         let limit = match self.phase {
-            Phase::Connecting => LinkConfig::MAX_KEPT_BYTES.min(config.max_send_queue),
+            Phase::Connecting => LinkConfig::MAX_RESEND_BYTES.min(config.max_send_queue),
             Phase::Young | Phase::Established => config.max_send_queue,
         };
         let limit = if len <= LinkConfig::SMALL { 2 * limit } else { limit };
@@ -195,18 +197,18 @@ impl Link {
     }
 }
 
-/// Frames that may have to be retransmitted, up to [`LinkConfig::MAX_KEPT_BYTES`] bytes. The reliable
-/// protocols recover any frames beyond that.
+/// Frames that may have to be retransmitted, up to [`LinkConfig::MAX_RESEND_BYTES`] bytes. The
+/// reliable protocols recover any frames beyond that.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct ResendBuffer {
     frames: VecDeque<Bytes>,
     bytes: usize,
 }
 
-impl Kept {
+impl ResendBuffer {
     /// Adds a frame. Returns `false` if it does not fit.
     pub(super) fn push(&mut self, frame: Bytes) -> bool {
-        let fits = self.bytes + frame.len() <= LinkConfig::MAX_KEPT_BYTES;
+        let fits = self.bytes + frame.len() <= LinkConfig::MAX_RESEND_BYTES;
         if fits {
             self.bytes += frame.len();
             self.frames.push_back(frame);

@@ -5,15 +5,15 @@
 //! address survives, and the frames written to the other one are retransmitted on it.
 //!
 //! With that rule alone, a dead connection to an old process could lock out its successor at the
-//! same address. An outgoing connection that is no longer young therefore does not win
-//! automatically. A peer that connects despite an existing connection has probably lost it, so the
-//! new connection is watched as a *rival*. Unless the peer closes it shortly, the rival replaces
-//! the outgoing connection.
+//! same address. An outgoing connection therefore wins automatically only while it is *young* (for
+//! two seconds after it opens, or until the peer sends on it). A peer that connects despite an
+//! older connection has probably lost it, so the new connection is kept alongside as a *rival*.
+//! Unless the peer closes it shortly, the rival replaces the outgoing connection.
 //!
 //! Invalid data, silence or a stuck peer affect only that peer's connection, and use at most a
 //! bounded queue.
 
-use super::link::{Down, Kept, Link, LinkConfig, LinkEvent, Origin, Phase};
+use super::link::{Down, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
 use super::out::Out;
 use super::peer::{Peer, State, Unidentified, Verdict};
 use super::{Port, RawEvent, RawOp};
@@ -35,7 +35,9 @@ pub(super) type Sink<'a> = &'a mut dyn FnMut(LinkEvent);
 #[derive(Debug)]
 pub(super) struct Links {
     port: Port,
+    /// The address of the listener.
     own: SocketAddr,
+    /// The encoded handshake that starts every outgoing connection.
     handshake: Bytes,
     config: LinkConfig,
     /// The idle time after which a connection is closed.
@@ -44,10 +46,15 @@ pub(super) struct Links {
     /// The peer of each connection. In [`State::Expecting`], the id of the rejected connection
     /// stays here as the key of the timer.
     conns: BTreeMap<ConnId, SocketAddr>,
+    /// Incoming connections whose handshake is not complete.
     unidentified: BTreeMap<ConnId, Unidentified>,
+    /// At most one timer per connection, keyed by its id.
     timers: Timers,
+    /// The id of the next outgoing connection.
     next_conn: u64,
-    arrivals: u64,
+    /// The number of connections accepted so far, which orders them by age.
+    accepted_count: u64,
+    /// Whether [`Links::shutdown`] was called.
     closed: bool,
 }
 
@@ -70,7 +77,7 @@ impl Links {
             unidentified: BTreeMap::new(),
             timers: Timers::default(),
             next_conn: first,
-            arrivals: 0,
+            accepted_count: 0,
             closed: false,
         }
     }
@@ -119,8 +126,8 @@ impl Links {
         }
         match self.peers.get_mut(&key(to)).map(|p| &mut p.state) {
             Some(State::Linked { link, .. }) => link.write(now, to, frame, &self.config, out),
-            Some(State::Expecting { kept, .. }) => {
-                if !kept.push(frame) {
+            Some(State::Expecting { resend_buffer, .. }) => {
+                if !resend_buffer.push(frame) {
                     out.unsent(now, Some(to), DropReason::OverLimit);
                 }
             }
@@ -182,13 +189,13 @@ impl Links {
             RawEvent::Connected { conn } => self.on_connected(now, conn, out, sink),
             RawEvent::ConnectFailed { conn, refused } => {
                 let why = if refused { Down::Refused } else { Down::Unreachable };
-                self.lose(now, conn, why, out, sink);
+                self.on_disconnected(now, conn, why, out, sink);
             }
             RawEvent::Closed { conn, .. } => {
                 if self.unidentified.remove(&conn).is_some() {
                     self.disarm(conn);
                 } else {
-                    self.lose(now, conn, Down::Lost, out, sink);
+                    self.on_disconnected(now, conn, Down::Lost, out, sink);
                 }
             }
             RawEvent::Datagram { .. }
@@ -212,9 +219,9 @@ impl Links {
             out.counters.unidentified += 1;
             return out.abort(conn);
         }
-        self.arrivals += 1;
+        self.accepted_count += 1;
         let decoder = StreamDecoder::acceptor(self.config.max_frame).with_context(self.config.wire);
-        self.unidentified.insert(conn, Unidentified { decoder, order: self.arrivals, from });
+        self.unidentified.insert(conn, Unidentified { decoder, order: self.accepted_count, from });
         self.arm(conn, now + self.config.handshake_timeout);
     }
 
@@ -311,7 +318,7 @@ impl Links {
                 Down::Graceful => out.close_after_peer(conn),
                 Down::Refused | Down::Unreachable | Down::Lost => out.abort(conn),
             }
-            self.lose(now, conn, why, out, sink);
+            self.on_disconnected(now, conn, why, out, sink);
         }
     }
 
@@ -330,7 +337,7 @@ impl Links {
         self.arm_idle(now, conn);
         if let Some(link) = self.link_mut(conn) {
             link.phase = Phase::Established;
-            link.kept = Kept::default();
+            link.resend_buffer = ResendBuffer::default();
         }
         if let Some(peer) = self.conns.get(&conn).and_then(|a| self.peers.get_mut(a)) {
             peer.backoff = Duration::ZERO;
@@ -377,6 +384,7 @@ impl Links {
         }
     }
 
+    /// Decides whether the incoming connection `new` replaces the current connection to `peer`.
     fn verdict(&self, peer: SocketAddr, new: &Link) -> Verdict {
         let Some(State::Linked { link, .. }) = self.peers.get(&peer).map(|p| &p.state) else {
             return Verdict::Adopt;
@@ -427,7 +435,7 @@ impl Links {
     /// frames that may have been lost on it.
     fn adopt(&mut self, now: Time, peer: SocketAddr, mut new: Link, out: &mut Out) {
         self.conns.insert(new.conn, peer);
-        let kept = match self.peers.remove(&peer).map(|p| p.state) {
+        let resend_buffer = match self.peers.remove(&peer).map(|p| p.state) {
             Some(State::Linked { link, rival }) => {
                 debug_assert!(rival.is_none(), "a rival is taken out before it is adopted");
                 self.forget(link.conn);
@@ -437,15 +445,15 @@ impl Links {
                     Phase::Connecting => out.abort(link.conn),
                     Phase::Young | Phase::Established => out.close_gracefully(link.conn),
                 }
-                link.kept
+                link.resend_buffer
             }
-            Some(State::Expecting { rejected_conn, kept }) => {
+            Some(State::Expecting { rejected_conn, resend_buffer }) => {
                 self.forget(rejected_conn);
-                kept
+                resend_buffer
             }
-            Some(State::Backoff { .. }) | None => Kept::default(),
+            Some(State::Backoff { .. }) | None => ResendBuffer::default(),
         };
-        for frame in kept.into_frames() {
+        for frame in resend_buffer.into_frames() {
             new.write(now, peer, frame, &self.config, out);
         }
         self.arm_idle(now, new.conn);
@@ -455,7 +463,14 @@ impl Links {
     }
 
     /// Handles the end of a connection.
-    fn lose(&mut self, now: Time, conn: ConnId, why: Down, out: &mut Out, sink: Sink<'_>) {
+    fn on_disconnected(
+        &mut self,
+        now: Time,
+        conn: ConnId,
+        why: Down,
+        out: &mut Out,
+        sink: Sink<'_>,
+    ) {
         if self.link_mut(conn).is_none() {
             // Ignore further events of a rejected connection, whose id remains only for the timer.
             return;
@@ -472,8 +487,8 @@ impl Links {
         }
         let is_lower = IpAddress::from(self.own) < IpAddress::from(peer);
         if why == Down::Graceful && link.phase == Phase::Young && is_lower {
-            let kept = core::mem::take(&mut link.kept);
-            entry.state = State::Expecting { rejected_conn: conn, kept };
+            let resend_buffer = core::mem::take(&mut link.resend_buffer);
+            entry.state = State::Expecting { rejected_conn: conn, resend_buffer };
             self.conns.insert(conn, peer);
             self.arm(conn, now + LinkConfig::PEER_CONNECT_WAIT);
             return;
@@ -482,7 +497,7 @@ impl Links {
             self.peers.remove(&peer);
         } else {
             let first = LinkConfig::FIRST_BACKOFF;
-            entry.backoff = (entry.backoff * 2).clamp(first, LinkConfig::LAST_BACKOFF);
+            entry.backoff = (entry.backoff * 2).clamp(first, LinkConfig::MAX_BACKOFF);
             entry.state = State::Backoff { until: now + entry.backoff };
             out.counters.failed += 1;
         }
@@ -517,7 +532,7 @@ impl Links {
             Some(State::Linked { link, .. }) if link.conn == conn => match link.phase {
                 Phase::Connecting => {
                     out.abort(conn);
-                    self.lose(now, conn, Down::Unreachable, out, sink);
+                    self.on_disconnected(now, conn, Down::Unreachable, out, sink);
                 }
                 Phase::Young => self.establish(now, conn),
                 Phase::Established => self.close_if_idle(now, peer, conn, out, sink),
@@ -527,13 +542,13 @@ impl Links {
                     self.promote(now, peer, rival, out, sink);
                 }
             }
-            Some(State::Expecting { kept, .. }) => {
+            Some(State::Expecting { resend_buffer, .. }) => {
                 // The expected connection from the peer did not arrive.
-                let kept = core::mem::take(kept);
+                let resend_buffer = core::mem::take(resend_buffer);
                 self.forget(conn);
                 self.peers.remove(&peer);
                 self.connect(now, peer, out);
-                for frame in kept.into_frames() {
+                for frame in resend_buffer.into_frames() {
                     self.send(now, peer, frame, out);
                 }
             }
@@ -573,7 +588,7 @@ impl Links {
                     // Do not wait for a stuck peer to drain its queue. Wait for a pending connect
                     // only at shutdown, when it carries this member's final messages.
                     let abandon_connect = link.phase == Phase::Connecting && !self.closed;
-                    if link.in_flight > LinkConfig::MAX_KEPT_BYTES || abandon_connect {
+                    if link.in_flight > LinkConfig::MAX_RESEND_BYTES || abandon_connect {
                         out.abort(link.conn);
                     } else {
                         out.close_gracefully(link.conn);
@@ -613,6 +628,7 @@ impl Links {
         self.timers.disarm(0, TimerKey(conn.0));
     }
 
+    /// Removes a connection's id and timer. Returns its peer.
     fn forget(&mut self, conn: ConnId) -> Option<SocketAddr> {
         self.disarm(conn);
         self.conns.remove(&conn)

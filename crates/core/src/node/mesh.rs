@@ -1,4 +1,4 @@
-//! The edge for TCP, which sends a packet as one frame on the connection to each recipient.
+//! Packet I/O for TCP, which sends a packet as one frame on the connection to each recipient.
 
 use super::datagrams::decode;
 use super::frames::{FrameBuffer, Packet};
@@ -14,6 +14,7 @@ use core::net::SocketAddr;
 /// Converts between packets and frames on TCP connections.
 #[derive(Debug)]
 pub(super) struct Mesh {
+    /// The connections, one per peer.
     pub(super) links: Links,
     buffer: FrameBuffer,
 }
@@ -61,7 +62,8 @@ impl Mesh {
         });
     }
 
-    /// Fires due timers. A connection that one of them promotes passes its buffered frames to `sink`.
+    /// Fires due timers. If one of them makes an incoming connection replace the outgoing one, the
+    /// frames buffered on the incoming connection are passed to `sink`.
     pub(super) fn advance(&mut self, now: Time, out: &mut Out, sink: &mut dyn FnMut(NetEvent)) {
         self.links.advance(now, out, &mut |ev| {
             to_net_event(self.buffer.wire, ev).into_iter().for_each(&mut *sink)

@@ -1,4 +1,4 @@
-//! The network edge of a member, which converts between the messages of a [`crate::Stack`] and
+//! The network I/O of a member, which converts between the messages of a [`crate::Stack`] and
 //! datagrams or byte streams.
 //!
 //! Drivers and the simulator run a [`Node`] and only move bytes. The codecs, the TCP handshake, the
@@ -49,21 +49,23 @@ pub struct NodeEnv {
     pub tracing: bool,
 }
 
-/// A stack together with its network edge.
+/// A stack together with its codecs and TCP connection management.
 ///
-/// A driver calls it in turns, like a [`Stack`]: any number of inputs, then
+/// A driver calls it in turns (event-loop iterations), like a [`Stack`]: any number of inputs, then
 /// [`advance`](Node::advance), then [`end_turn`](Node::end_turn), then the `poll_*` methods until
 /// they are drained.
 #[derive(Debug)]
 pub struct Node {
     stack: Stack,
-    edge: TransportIo,
+    io: TransportIo,
+    /// The TCP connections of each layer that has its own listener, such as FD_SOCK2.
     streams: Vec<Streams>,
     out: Out,
+    /// Whether the stack has shut down its network I/O.
     finished: bool,
 }
 
-/// The transport-specific part of the edge.
+/// The codec and connections of the transport: datagrams (UDP or in-process), or TCP.
 #[derive(Debug)]
 enum TransportIo {
     Datagrams(Datagrams),
@@ -72,7 +74,7 @@ enum TransportIo {
 
 /// The maximum number of times per turn that layers can react to immediate stream events. Remaining
 /// output waits for the next turn.
-const ROUNDS: usize = 16;
+const MAX_ROUNDS_PER_TURN: usize = 16;
 
 impl Node {
     /// Creates a node from these layers, bottom first.
@@ -84,7 +86,7 @@ impl Node {
         env: NodeEnv,
     ) -> Node {
         let own = env.bound.transport;
-        let edge = match kind {
+        let io = match kind {
             TransportKind::Udp => {
                 TransportIo::Datagrams(Datagrams::new(own, MAX_DATAGRAM, config.wire))
             }
@@ -107,7 +109,7 @@ impl Node {
             },
         );
         stack.inner.group.wire = config.wire;
-        Node { stack, edge, streams, out, finished: false }
+        Node { stack, io, streams, out, finished: false }
     }
 
     /// Processes a command of the application.
@@ -127,12 +129,11 @@ impl Node {
 
     /// Processes an event from the driver's sockets.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
-        let Node { stack, edge, streams, out, finished } = self;
+        let Node { stack, io, streams, out, finished } = self;
         let (conn, port) = match &ev {
             RawEvent::Datagram { .. } => {
-                if let (TransportIo::Datagrams(edge), RawEvent::Datagram { from, bytes }) =
-                    (edge, ev)
-                    && let (false, Some(ev)) = (*finished, edge.receive(from, bytes))
+                if let (TransportIo::Datagrams(io), RawEvent::Datagram { from, bytes }) = (io, ev)
+                    && let (false, Some(ev)) = (*finished, io.receive(from, bytes))
                 {
                     stack.receive(now, ev);
                 }
@@ -155,7 +156,7 @@ impl Node {
             | RawEvent::Written { conn, .. }
             | RawEvent::Closed { conn, .. } => (*conn, None),
         };
-        match edge {
+        match io {
             TransportIo::Mesh(mesh) if port == Some(Port::Transport) || mesh.links.knows(conn) => {
                 return mesh.receive(now, ev, out, &mut |ev| stack.receive(now, ev));
             }
@@ -180,7 +181,7 @@ impl Node {
     /// defers the timers of failure detection and of connections.
     pub fn advance(&mut self, now: Time, input_left: bool) {
         if !input_left {
-            if let TransportIo::Mesh(mesh) = &mut self.edge {
+            if let TransportIo::Mesh(mesh) = &mut self.io {
                 mesh.advance(now, &mut self.out, &mut |ev| self.stack.receive(now, ev));
             }
             for m in &mut self.streams {
@@ -195,7 +196,7 @@ impl Node {
 
     /// Ends the turn, and converts the stack's network output into [`RawOp`]s.
     pub fn end_turn(&mut self, now: Time) {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS_PER_TURN {
             self.stack.end_turn(now);
             while let Some(op) = self.stack.poll_net() {
                 self.perform(now, op);
@@ -211,18 +212,17 @@ impl Node {
         }
     }
 
+    /// Converts one network operation of the stack into driver operations.
     fn perform(&mut self, now: Time, op: NetOp) {
         let out = &mut self.out;
-        match (op, &mut self.edge, &mut self.streams) {
+        match (op, &mut self.io, &mut self.streams) {
             (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
-            (NetOp::Frame(f), TransportIo::Datagrams(edge), _) => {
-                edge.send(now, Packet::Frame(&f), out)
+            (NetOp::Frame(f), TransportIo::Datagrams(io), _) => {
+                io.send(now, Packet::Frame(&f), out)
             }
-            (NetOp::Frame(f), TransportIo::Mesh(edge), _) => edge.send(now, Packet::Frame(&f), out),
-            (NetOp::Run(r), TransportIo::Datagrams(edge), _) => {
-                edge.send(now, Packet::Run(&r), out)
-            }
-            (NetOp::Run(r), TransportIo::Mesh(edge), _) => edge.send(now, Packet::Run(&r), out),
+            (NetOp::Frame(f), TransportIo::Mesh(io), _) => io.send(now, Packet::Frame(&f), out),
+            (NetOp::Run(r), TransportIo::Datagrams(io), _) => io.send(now, Packet::Run(&r), out),
+            (NetOp::Run(r), TransportIo::Mesh(io), _) => io.send(now, Packet::Run(&r), out),
             (NetOp::Stream(owner, op), _, streams) => {
                 match (streams.iter_mut().find(|s| s.owner == owner), op) {
                     (Some(streams), op) => streams.perform(now, op, out),
@@ -245,8 +245,8 @@ impl Node {
                 mesh.links.retain(now, &keep, out)
             }
             (NetOp::RetainPeers(_), TransportIo::Datagrams(_), _) => {}
-            (NetOp::Shutdown, edge, streams) => {
-                if let TransportIo::Mesh(mesh) = edge {
+            (NetOp::Shutdown, io, streams) => {
+                if let TransportIo::Mesh(mesh) = io {
                     mesh.links.shutdown(now, out);
                 }
                 for m in streams {
@@ -270,8 +270,8 @@ impl Node {
         self.stack.poll_app()
     }
 
-    /// Returns the next trace event, if tracing is enabled. Events of the edge follow those of the
-    /// stack.
+    /// Returns the next trace event, if tracing is enabled. Connection and packet events follow
+    /// those of the stack.
     pub fn poll_trace(&mut self) -> Option<(Time, Trace)> {
         self.stack.poll_trace().or_else(|| self.out.traces.pop_front())
     }
@@ -279,7 +279,7 @@ impl Node {
     /// Returns the time at which [`Node::advance`] must be called next.
     #[must_use]
     pub fn poll_deadline(&self) -> Option<Time> {
-        let mesh = match &self.edge {
+        let mesh = match &self.io {
             TransportIo::Mesh(mesh) => mesh.links.deadline(),
             TransportIo::Datagrams(_) => None,
         };
@@ -313,18 +313,18 @@ impl Node {
     /// Returns any error of `out`.
     pub fn write_state(&self, out: &mut dyn core::fmt::Write) -> core::fmt::Result {
         self.stack.write_state(out)?;
-        if let TransportIo::Mesh(mesh) = &self.edge {
+        if let TransportIo::Mesh(mesh) = &self.io {
             writeln!(out, "{mesh:?}")?;
         }
         writeln!(out, "{:?} {:?} {}", self.streams, self.out.raw, self.finished)
     }
 
-    /// Reports every counter and gauge as (layer, name, value). The edge uses the layer name
-    /// "EDGE".
+    /// Reports every counter and gauge as (layer, name, value). Connection and packet counters use
+    /// the layer name "EDGE".
     pub fn inspect(&self, out: &mut dyn FnMut(&'static str, &str, u64)) {
         self.stack.inspect(out);
         self.out.inspect(out);
-        let mesh = match &self.edge {
+        let mesh = match &self.io {
             TransportIo::Mesh(mesh) => mesh.links.linked().count(),
             TransportIo::Datagrams(_) => 0,
         };

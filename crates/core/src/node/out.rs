@@ -1,4 +1,4 @@
-//! The output of the edge: driver operations, trace events and counters.
+//! The output of a node's network I/O: driver operations, trace events and counters.
 
 use crate::node::{Closing, RawOp};
 use crate::stack::net::ConnId;
@@ -7,16 +7,17 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// Collects the output of the edge.
+/// Collects driver operations, trace events and counters.
 #[derive(Debug, Default)]
 pub(super) struct Out {
+    /// The operations that the driver has not polled yet.
     pub(super) raw: VecDeque<RawOp>,
     pub(super) traces: VecDeque<(Time, Trace)>,
     pub(super) tracing: bool,
     pub(super) counters: Counters,
 }
 
-/// The counters of the edge.
+/// Connection and packet counters, reported under the layer name "EDGE".
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counters {
     /// Frames that were not passed to the driver, because there was no connection or its queue was
@@ -31,7 +32,7 @@ pub(super) struct Counters {
     /// Incoming connections that were closed because the handshake timed out or named no acceptable
     /// peer, or because a limit was reached.
     pub(super) unidentified: u64,
-    /// Incoming connections that were adopted as the connection to their peer.
+    /// Connections that were established, or accepted as the connection to their peer.
     pub(super) made: u64,
     /// Failed connection attempts.
     pub(super) failed: u64,

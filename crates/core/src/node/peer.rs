@@ -1,6 +1,6 @@
 //! The connection state of one peer.
 
-use super::link::{Kept, Link};
+use super::link::{Link, ResendBuffer};
 use crate::Time;
 use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;
@@ -15,12 +15,15 @@ pub(super) struct Peer {
     pub(super) backoff: Duration,
 }
 
+/// The state of the connection to a peer.
 #[derive(Debug)]
 pub(super) enum State {
-    /// A connection exists or is being opened. `rival` is a newer connection from the peer.
+    /// A connection exists or is being opened. `rival` is a newer, incoming connection from the
+    /// same peer, which may replace `link`.
     Linked { link: Link, rival: Option<Link> },
-    /// The peer rejected the outgoing connection, so its own connection is about to arrive.
-    Expecting { rejected_conn: ConnId, kept: Kept },
+    /// The peer rejected the outgoing connection, so its own connection is about to arrive. `resend_buffer`
+    /// holds the frames to send on that connection.
+    Expecting { rejected_conn: ConnId, resend_buffer: ResendBuffer },
     /// A connection attempt failed. Frames are dropped until the backoff ends.
     Backoff { until: Time },
 }
@@ -29,7 +32,9 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(super) struct Unidentified {
     pub(super) decoder: StreamDecoder,
+    /// The position among accepted connections; a higher one is newer.
     pub(super) order: u64,
+    /// The remote (ephemeral) address.
     pub(super) from: SocketAddr,
 }
 
@@ -39,6 +44,7 @@ pub(super) enum Verdict {
     Adopt,
     /// It is closed in favour of the outgoing connection or a newer incoming one.
     Reject,
-    /// It is kept briefly as a rival of the outgoing connection.
+    /// It is kept briefly alongside the outgoing connection, and replaces it unless the peer closes
+    /// it.
     Watch,
 }

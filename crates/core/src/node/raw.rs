@@ -25,8 +25,8 @@ impl Port {
 /// The addresses that the driver has bound before starting a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// The unicast socket (UDP), the listener (TCP), or the hub address: the member's physical
-    /// address.
+    /// The member's physical address: its unicast socket (UDP), its listener (TCP), or its address
+    /// on the in-process hub.
     pub transport: SocketAddr,
     /// The listeners of the layers that own streams, by protocol id.
     pub listeners: Vec<(ProtId, SocketAddr)>,
@@ -143,7 +143,8 @@ pub enum RawEvent {
         /// The packet.
         bytes: Bytes,
     },
-    /// The last datagram to the group had no recipient, because the hub has no other member.
+    /// The last datagram to the group had no recipient, because the in-process hub has no other
+    /// member.
     NoHubPeers,
     /// The addresses that a discovery provider found; `None` if the lookup failed.
     Lookup(ProtId, Option<Vec<SocketAddr>>),

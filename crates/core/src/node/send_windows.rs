@@ -37,6 +37,7 @@ pub enum QueueId {
     Free,
 }
 
+/// The admission state of one queue.
 #[derive(Clone, Debug, Default)]
 struct Window {
     /// Bytes that can be admitted now.
@@ -49,6 +50,7 @@ struct Window {
     max: u64,
     /// Whether the stack holds messages above flow control, including those that need no credit.
     held: bool,
+    /// The member whose credit limits `available`, if known.
     limited_by: Option<Uuid>,
 }
 

@@ -13,12 +13,14 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::net::SocketAddr;
 
-/// Maps a layer's handles to physical connections.
+/// Maps a layer's handles (the [`ConnId`]s that it chooses) to physical connections.
 #[derive(Debug)]
 pub(super) struct Streams {
+    /// The protocol id of the layer.
     pub(super) owner: ProtId,
     pub(super) links: Links,
     users: BTreeMap<SocketAddr, Users>,
+    /// The peer of each handle.
     handles: BTreeMap<ConnId, SocketAddr>,
     /// Events for the layer, in order.
     events: VecDeque<NetEvent>,
@@ -138,6 +140,7 @@ impl Streams {
         }
     }
 
+    /// Reports the pending handles to `peer` as connected.
     fn up(&mut self, peer: SocketAddr, accepted: bool) {
         let users = self.users.entry(peer).or_default();
         users.peer |= accepted;
@@ -148,6 +151,7 @@ impl Streams {
         }
     }
 
+    /// Reports the handles to `peer` as closed or failed, and removes them.
     fn down(&mut self, peer: SocketAddr, why: Down) {
         let Some(users) = self.users.remove(&peer) else { return };
         for (conn, connected) in users.handles {

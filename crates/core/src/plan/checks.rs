@@ -325,8 +325,8 @@ pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>)
 /// Reports attributes that another attribute overrides. They are only warnings, because JGroups'
 /// own files contain such combinations.
 pub(super) fn overrides(protocol: &str, overridden: Vec<String>, problems: &mut Vec<PlanProblem>) {
-    let doubtful = |what| PlanProblem::Doubtful { what: format!("{protocol}: {what}") };
-    problems.extend(overridden.into_iter().map(doubtful));
+    let warning = |what| PlanProblem::Doubtful { what: format!("{protocol}: {what}") };
+    problems.extend(overridden.into_iter().map(warning));
 }
 
 /// Checks NAKACK4 and UNICAST4. Their windows need a capacity. Protocols that the windows make

@@ -50,6 +50,7 @@ pub trait ProtocolFactory: Attributes + Any + fmt::Debug + Send + Sync {
 /// The configuration of one protocol, of any [`ProtocolFactory`] type.
 pub struct ProtocolConfig {
     factory: Box<dyn ProtocolFactory>,
+    /// Clones `factory` as its concrete type.
     clone: fn(&ProtocolConfig) -> Option<ProtocolConfig>,
 }
 

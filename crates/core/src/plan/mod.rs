@@ -121,8 +121,8 @@ impl StackPlan {
         // With total order, a view must have one position in the order (decision 042).
         let wanted = self.config::<GmsConfig>().is_some_and(|c| c.view_synchrony)
             || self.config::<SequencerConfig>().is_some();
-        let able = all & capabilities::TAIL_REPAIR != 0;
-        if wanted && able { all | capabilities::VIEW_SYNCHRONY } else { all }
+        let retains_messages = all & capabilities::TAIL_REPAIR != 0;
+        if wanted && retains_messages { all | capabilities::VIEW_SYNCHRONY } else { all }
     }
 
     /// Returns the value of an attribute as text.
@@ -251,7 +251,7 @@ impl StackPlan {
 
     /// Returns the limit on this member's unstable multicasts, in bytes. It covers three STABLE
     /// rounds (one complete, one in progress and one lost) and the data in flight. Returns 0, for
-    /// no limit, if rounds are not triggered by volume.
+    /// no limit, if `STABLE.max_bytes` is 0 or the plan has no STABLE.
     fn own_limit(&self) -> u64 {
         let round = self.config::<StableConfig>().map_or(0, |c| c.max_bytes.0);
         let credits = self.config::<MfcConfig>().map_or(0, |c| c.max_credits.0);

@@ -30,15 +30,15 @@ impl StackPlan {
     /// Returns the UDP stack with IP multicast (JGroups' udp.xml).
     #[must_use]
     pub fn udp() -> Self {
-        let discovery = PingConfig { join_wait: Values::UDP.join_timeout, ..PingConfig::default() };
-        Values::UDP.over(UdpConfig::default(), discovery)
+        let discovery = PingConfig { join_wait: Preset::UDP.join_timeout, ..PingConfig::default() };
+        Preset::UDP.over(UdpConfig::default(), discovery)
     }
 
     /// Like [`StackPlan::udp`], but with NAKACK4 and UNICAST4, whose windows replace STABLE and
     /// flow control (JGroups' udp-new.xml).
     #[must_use]
     pub fn udp_new() -> Self {
-        let new = Values::UDP_NEW;
+        let new = Preset::UDP_NEW;
         let discovery = PingConfig { join_wait: new.join_timeout, ..PingConfig::default() };
         new.over(UdpConfig::default(), discovery)
     }
@@ -46,37 +46,37 @@ impl StackPlan {
     /// Returns the TCP stack, which discovers members through `initial_hosts` (JGroups' tcp.xml).
     #[must_use]
     pub fn tcp(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
-        Values::TCP.over_tcp(initial_hosts)
+        Preset::TCP.over_tcp(initial_hosts)
     }
 
     /// Like [`StackPlan::tcp`], but with NAKACK4 and UNICAST4, whose windows replace STABLE and
     /// flow control (JGroups' tcp-new.xml).
     #[must_use]
     pub fn tcp_new(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
-        Values::TCP_NEW.over_tcp(initial_hosts)
+        Preset::TCP_NEW.over_tcp(initial_hosts)
     }
 
     /// Like [`StackPlan::tcp`], but discovers members by multicast (MPING).
     #[must_use]
     pub fn tcp_mping() -> Self {
-        let join_wait = Values::TCP.join_timeout;
+        let join_wait = Preset::TCP.join_timeout;
         let discovery = MpingConfig { join_wait, ..MpingConfig::default() };
-        Values::TCP.over(TcpConfig::default(), discovery)
+        Preset::TCP.over(TcpConfig::default(), discovery)
     }
 
-    /// Returns the stack for members in one process. It is like [`StackPlan::udp`], but uses a hub
-    /// instead of a network, and omits FD_SOCK2 because a hub has no connections.
+    /// Returns the stack for members in one process. It is like [`StackPlan::udp`], but uses an
+    /// in-memory hub instead of a network, and omits FD_SOCK2 because a hub has no connections.
     #[must_use]
     pub fn in_process() -> Self {
-        let join_wait = Values::UDP.join_timeout;
-        Values::UDP
+        let join_wait = Preset::UDP.join_timeout;
+        Preset::UDP
             .over(InProcessConfig::default(), LocalPingConfig { join_wait })
             .without("FD_SOCK2")
     }
 }
 
 /// The values in which JGroups' stack files differ above discovery.
-struct Values {
+struct Preset {
     /// Whether one packet also reaches members of other views (MERGE3), and all members that miss
     /// the same message (NAKACK2).
     multicast: bool,
@@ -86,44 +86,48 @@ struct Values {
     heartbeat: Duration,
     /// NAKACK2.xmit_interval, or NAKACK4's.
     multicast_xmit_interval: Duration,
-    bound: Bound,
+    in_flight_limit: InFlightLimit,
 }
 
 /// The mechanism that bounds the messages in flight.
-enum Bound {
+enum InFlightLimit {
     /// MFC.max_credits and UFC.max_credits, in bytes. STABLE purges the windows.
     Credits(u64),
     /// NAKACK4.capacity, in messages; UNICAST4 has its default.
     Windows(u32),
 }
 
-impl Values {
-    const UDP: Values = Values {
+impl Preset {
+    const UDP: Preset = Preset {
         multicast: true,
         join_timeout: ms(1_000),
         heartbeat: ms(8_000),
         multicast_xmit_interval: ms(500),
-        bound: Bound::Credits(4_000_000),
+        in_flight_limit: InFlightLimit::Credits(4_000_000),
     };
 
-    const TCP: Values = Values {
+    const TCP: Preset = Preset {
         multicast: false,
         join_timeout: ms(2_000),
         heartbeat: ms(5_000),
         multicast_xmit_interval: ms(1_000),
-        bound: Bound::Credits(2_000_000),
+        in_flight_limit: InFlightLimit::Credits(2_000_000),
     };
 
-    const UDP_NEW: Values = Values { bound: Bound::Windows(6_000), ..Self::UDP };
+    const UDP_NEW: Preset = Preset { in_flight_limit: InFlightLimit::Windows(6_000), ..Self::UDP };
 
-    const TCP_NEW: Values =
-        Values { join_timeout: ms(1_000), bound: Bound::Windows(8_192), ..Self::TCP };
+    const TCP_NEW: Preset = Preset {
+        join_timeout: ms(1_000),
+        in_flight_limit: InFlightLimit::Windows(8_192),
+        ..Self::TCP
+    };
 
     /// STABLE.max_bytes, in bytes.
     const STABLE_BYTES: u64 = 4_000_000;
     /// GMS.max_held_bytes in stacks without credits, in bytes.
     const HELD_BYTES: u64 = 4_000_000;
 
+    /// Returns the plan of this preset over the given transport and discovery protocol.
     fn over(
         &self,
         transport: impl Into<ProtocolConfig>,
@@ -131,13 +135,13 @@ impl Values {
     ) -> StackPlan {
         let mut protocols: Vec<ProtocolConfig> = [transport.into(), discovery.into()].into();
         protocols.extend(self.detection());
-        match self.bound {
-            Bound::Credits(max) => {
+        match self.in_flight_limit {
+            InFlightLimit::Credits(max) => {
                 protocols.extend(self.kept_until_stable(max));
                 protocols.push(self.membership(max));
                 protocols.extend(Self::credits(max));
             }
-            Bound::Windows(capacity) => {
+            InFlightLimit::Windows(capacity) => {
                 protocols.extend(self.kept_until_acknowledged(capacity));
                 protocols.push(self.membership(Self::HELD_BYTES));
             }
@@ -157,6 +161,7 @@ impl Values {
         self.over(TcpConfig::default(), discovery)
     }
 
+    /// Returns the protocols for merge and failure detection, and BARRIER.
     fn detection(&self) -> [ProtocolConfig; 5] {
         [
             Merge3Config {
@@ -173,6 +178,7 @@ impl Values {
         ]
     }
 
+    /// Returns NAKACK2, UNICAST3 and STABLE.
     fn kept_until_stable(&self, max_credits: u64) -> [ProtocolConfig; 3] {
         [
             Nakack2Config {
@@ -191,6 +197,7 @@ impl Values {
         ]
     }
 
+    /// Returns NAKACK4 and UNICAST4.
     fn kept_until_acknowledged(&self, capacity: u32) -> [ProtocolConfig; 2] {
         [
             Nakack4Config {

@@ -22,8 +22,9 @@ impl Protocol for SpecOnly {
     }
 }
 
+/// A spec without header, interests or dependencies.
 const PLAIN: Spec = Spec {
-    name: "PAPER",
+    name: "SPEC_ONLY",
     id: None,
     interests: Interests {
         payloads: crate::Traffic::None,
@@ -44,6 +45,7 @@ fn spec_only(spec: Spec) -> ProtocolConfig {
     ProtocolConfig::custom(spec.name, move || SpecOnly(spec))
 }
 
+/// Returns a transport for the bottom of a plan.
 fn bottom() -> ProtocolConfig {
     InProcessConfig::default().into()
 }
@@ -131,17 +133,17 @@ fn the_new_presets_have_windows_in_place_of_credits() {
 fn settings_that_conflict_with_windows_are_reported() {
     let base = StackPlan::udp_new;
     assert_eq!(errors(&base().with("NAKACK4", "capacity", "0")).len(), 1);
-    let doubtful = [
+    let plans_with_warning = [
         base().insert_below("GMS", crate::protocols::stable::StableConfig::default()),
         base().with("NAKACK4", "dynamic_buffers", "true"),
         base().with("UNICAST4", "ack_threshold", "3000"),
     ];
-    for plan in doubtful {
+    for plan in plans_with_warning {
         assert_eq!(errors(&plan), []);
         assert_eq!(plan.validate().len(), 1 + base().validate().len());
     }
-    let rivals = base().insert_below("GMS", crate::protocols::reliable::Nakack2Config::default());
-    assert!(matches!(errors(&rivals)[..], [PlanProblem::Rivals { .. }]));
+    let conflict = base().insert_below("GMS", crate::protocols::reliable::Nakack2Config::default());
+    assert!(matches!(errors(&conflict)[..], [PlanProblem::Rivals { .. }]));
 }
 
 #[test]
@@ -247,8 +249,8 @@ fn the_bottom_must_be_a_transport() {
 fn second_transport_is_a_conflict() {
     let plan = StackPlan::new([bottom(), TcpConfig::default().into()]);
     let (first, second) = ("SHARED_LOOPBACK", "TCP");
-    let rivals = PlanProblem::Rivals { service: Facility::Transport, first, second };
-    assert!(plan.validate().contains(&rivals));
+    let conflict = PlanProblem::Rivals { service: Facility::Transport, first, second };
+    assert!(plan.validate().contains(&conflict));
 }
 
 #[test]
@@ -262,15 +264,15 @@ fn the_same_protocol_twice_is_reported() {
 #[test]
 fn required_facility_must_be_on_the_right_side() {
     let requirer = Spec { needs_below: &[Facility::Stability], ..PLAIN };
-    let provider = Spec { name: "OFFER", provides: &[Facility::Stability], ..PLAIN };
+    let provider = Spec { name: "PROVIDER", provides: &[Facility::Stability], ..PLAIN };
     let check = |ps: &[Spec]| {
         let layers = ps.iter().map(|s| spec_only(*s));
         StackPlan::new(core::iter::once(bottom()).chain(layers)).validate()
     };
     let service = Facility::Stability;
-    let missing = PlanProblem::Missing { protocol: "PAPER", service, below: true };
+    let missing = PlanProblem::Missing { protocol: "SPEC_ONLY", service, below: true };
     assert_eq!(check(&[requirer]), [missing]);
-    let order = PlanProblem::WrongOrder { protocol: "PAPER", other: "OFFER", below: true };
+    let order = PlanProblem::WrongOrder { protocol: "SPEC_ONLY", other: "PROVIDER", below: true };
     assert_eq!(check(&[requirer, provider]), [order]);
     assert_eq!(check(&[provider, requirer]), []);
 }
@@ -326,7 +328,7 @@ fn duplicate_header_ids_are_reported() {
 #[test]
 fn custom_protocol_name_must_match_its_spec() {
     let plan = StackPlan::new([bottom(), ProtocolConfig::custom("MINE", || SpecOnly(PLAIN))]);
-    let problem = PlanProblem::NameDiffers { plan: "MINE", spec: "PAPER" };
+    let problem = PlanProblem::NameDiffers { plan: "MINE", spec: "SPEC_ONLY" };
     assert_eq!(plan.validate(), [problem]);
 }
 

@@ -21,6 +21,7 @@ use core::net::SocketAddr;
 pub struct Cx<'a> {
     /// The time of the current input.
     pub now: Time,
+    /// The index of the running layer; 0 is the transport.
     pub(crate) me: usize,
     pub(crate) below: &'a [Box<dyn Protocol>],
     pub(crate) above: &'a [Box<dyn Protocol>],
@@ -174,7 +175,7 @@ impl Cx<'_> {
         &mut self.inner.rng
     }
 
-    /// Resolves a token and notifies its owner.
+    /// Resolves a send token: notifies its owner that the message was admitted or refused.
     pub fn resolve(&mut self, token: SendToken, status: Result<(), SendRefusal>) {
         self.inner.tokens_resolved += 1;
         match token.owner {
@@ -247,7 +248,7 @@ impl Cx<'_> {
         SendToken { owner: Owner::Layer(self.me as u8), key, op }
     }
 
-    /// Returns whether the mutant `m` is enabled.
+    /// Returns whether the mutant (a deliberate bug for mutation testing) `m` is enabled.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn mutant(&self, m: crate::stack::mutants::Mutant) -> bool {
@@ -265,7 +266,8 @@ impl Cx<'_> {
         self.inner.out.push(Work::Consumed(self.me, consumption));
     }
 
-    /// Drops a message deliberately. Resolves its token with `why`, and settles its receipt.
+    /// Drops a message deliberately. Resolves its token with `why`, and returns its flow-control
+    /// credit.
     pub fn discard(&mut self, msg: &mut Message, why: SendRefusal) {
         if let Some(t) = msg.token.take() {
             self.resolve(t, Err(why));

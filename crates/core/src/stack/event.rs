@@ -19,26 +19,26 @@ pub enum Dir {
     Up,
 }
 
-/// Declares [`Event`] with one variant per contract, and the conversions into it.
-macro_rules! contracts {
-    ($($(#[$doc:meta])* $variant:ident($contract:ident),)*) => {
+/// Declares [`Event`] with one variant per group of events, and the conversions into it.
+macro_rules! event_groups {
+    ($($(#[$doc:meta])* $variant:ident($group:ident),)*) => {
         /// A notification that travels layer by layer. Any layer may stop it.
         #[derive(Clone, Debug)]
         pub enum Event {
-            $($(#[$doc])* $variant($contract),)*
+            $($(#[$doc])* $variant($group),)*
             /// An event of a protocol defined outside this crate.
             Extension(AnyValue),
         }
 
-        $(impl From<$contract> for Event {
-            fn from(event: $contract) -> Self {
+        $(impl From<$group> for Event {
+            fn from(event: $group) -> Self {
                 Event::$variant(event)
             }
         })*
     };
 }
 
-contracts! {
+event_groups! {
     /// Joining, leaving, views and merges.
     Membership(MembershipEvent),
     /// Finding members and their physical addresses.
@@ -120,7 +120,7 @@ pub enum DiscoveryEvent {
     /// Down, from discovery to the transport: the member's entry in the address book was updated.
     AddressLearned(Uuid),
     /// Up, from the transport to discovery: no process listens at this address. `None` means that
-    /// the hub has no other member.
+    /// the in-process hub has no other member.
     ConnectionRefused(Option<SocketAddr>),
 }
 
@@ -171,8 +171,8 @@ pub enum StabilityEvent {
 /// Agreeing on delivered messages before a view is installed.
 #[derive(Clone, Debug)]
 pub enum FlushEvent {
-    /// Down, from GMS: this view is accepted, and waits until the surviving members agree on the
-    /// last multicasts of the departed ones. Completes with `Repaired`.
+    /// Down, from GMS: this view is accepted but *frozen*: it is not installed until the surviving
+    /// members agree on the last multicasts of the departed ones. Completes with `Repaired`.
     Freeze {
         /// The view.
         view: Arc<View>,

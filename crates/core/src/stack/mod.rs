@@ -1,9 +1,9 @@
 //! The protocol stack of one member, and the loop that runs it.
 //!
-//! A driver calls a stack in *turns*. A turn consists of any number of inputs ([`Stack::submit`],
-//! [`Stack::receive`]), then [`Stack::advance`] to fire timers, then [`Stack::end_turn`], and
-//! finally draining [`Stack::poll_net`] and [`Stack::poll_app`]. The stack's behaviour depends only
-//! on these calls and their order.
+//! A driver calls a stack in *turns* (event-loop iterations). A turn consists of any number of
+//! inputs ([`Stack::submit`], [`Stack::receive`]), then [`Stack::advance`] to fire timers, then
+//! [`Stack::end_turn`], and finally draining [`Stack::poll_net`] and [`Stack::poll_app`]. The
+//! stack's behaviour depends only on these calls and their order.
 
 pub mod app;
 pub mod context;
@@ -67,9 +67,11 @@ pub struct Env {
 
 /// The protocols, timers and queues of one member.
 pub struct Stack {
+    /// The protocols, bottom first.
     layers: Vec<Box<dyn Protocol>>,
     info: Vec<LayerInfo>,
     routes: routes::Routes,
+    /// The pending work, last in first out.
     work: Vec<Work>,
     pub(crate) inner: Inner,
     started: bool,
@@ -81,6 +83,7 @@ pub(crate) struct LayerInfo {
     name: &'static str,
     id: Option<crate::wire::ProtId>,
     interests: Interests,
+    /// The protocol ids whose headers cause the layer to be called for an incoming batch.
     marks: Marks,
 }
 
@@ -91,18 +94,24 @@ pub(crate) struct Inner {
     pub(crate) admission: usize,
     /// The layer that provides each service.
     pub(crate) services: Vec<(ServiceId, usize)>,
+    /// The writes to `group` that the running layer has staged.
     pub(crate) changes: Vec<GroupChange>,
+    /// The output of the running layer, in order of emission.
     pub(crate) out: Vec<Work>,
     /// The allocation of the last message that went down, kept for reuse.
     pub(crate) spare: Option<Box<crate::Message>>,
+    /// This member's messages to itself, each with the layer at which they start upwards.
     pub(crate) loopback: VecDeque<(usize, Loopback)>,
     pub(crate) timers: Timers,
     pub(crate) stall_clock: StallClock,
     pub(crate) rng: Rng,
+    /// The output for [`Stack::poll_net`].
     pub(crate) net: VecDeque<NetOp>,
+    /// The output for [`Stack::poll_app`].
     pub(crate) app: VecDeque<AppEvent>,
     pub(crate) tracing: bool,
     pub(crate) traces: VecDeque<(Time, Trace)>,
+    /// The number of dropped inputs, indexed by [`DropReason`].
     pub(crate) dropped: [u64; DropReason::COUNT],
     pub(crate) foreign_traffic: ForeignTrafficLog,
     pub(crate) tokens_made: u64,
@@ -245,6 +254,7 @@ impl Stack {
         }
     }
 
+    /// Sends plain multicasts as a message run (consecutive multicasts processed as a unit).
     fn send_run(&mut self, now: Time, payloads: Vec<Bytes>) {
         let run = MessageRun::sent(self.inner.group.local, payloads);
         match run.len() {
@@ -411,7 +421,7 @@ impl Stack {
         }
     }
 
-    /// Enables a deliberate bug.
+    /// Enables a deliberate bug, for mutation testing.
     #[cfg(feature = "mutants")]
     pub fn enable_mutant(&mut self, m: crate::stack::mutants::Mutant) {
         self.inner.mutant = Some(m);
@@ -429,7 +439,7 @@ impl Stack {
         &self.inner.foreign_traffic
     }
 
-    /// Returns the number of unresolved tokens.
+    /// Returns the number of unresolved [`SendToken`](crate::SendToken)s.
     #[must_use]
     pub fn tokens_outstanding(&self) -> u64 {
         self.inner.tokens_made - self.inner.tokens_resolved

@@ -1,6 +1,6 @@
 //! Deliberate protocol bugs for mutation testing. The simulator enables one by name
-//! (`Stack::enable_mutant`), and an oracle must detect it. Compiled only with the `mutants`
-//! feature.
+//! (`Stack::enable_mutant`), and one of its invariant checks must detect it. Compiled only with the
+//! `mutants` feature.
 
 use crate::Cx;
 use crate::wire::SeqnoPair;
@@ -28,8 +28,8 @@ pub enum Mutant {
     ReplacedViewInstalled,
     /// With view synchrony, messages of other members are delivered while a view is pending.
     NotHeldBackForView,
-    /// With view synchrony, the decider assumes that it already has all messages of the surviving
-    /// members.
+    /// With view synchrony, the member that decides which messages precede the view assumes that it
+    /// already has all messages of the surviving members.
     SurvivorsNotAsked,
     /// A partition contributes members to a merge although they did not respond.
     SilentMergedIn,
@@ -67,7 +67,8 @@ pub enum Mutant {
     ClaimsNotAwaited,
     /// LOCK keeps its locks after the lease on the primary view has expired.
     LockOutlivesLease,
-    /// An acknowledgement covers only the earlier messages that took the same path.
+    /// The acknowledgement of a synchronous send covers only the earlier messages of the same class
+    /// (ordered, regular or out of band).
     AckCoversOnePath,
     /// A sender gives up on its last multicast after three announcements.
     TailNotConfirmed,

@@ -1,5 +1,5 @@
-//! The lower boundary of a stack: frames of messages, and the streams that layers own. The edge
-//! ([`crate::node`]) converts them to and from bytes.
+//! The lower boundary of a stack: frames of messages, and the TCP streams that layers own. A
+//! [`Node`](crate::node::Node) converts them to and from bytes.
 
 use super::provider::ProviderRequest;
 use crate::wire::ProtId;
@@ -24,7 +24,8 @@ pub struct ConnId(pub u64);
 pub enum NetOp {
     /// Sends messages in one packet.
     Frame(OutFrame),
-    /// Sends a run of two or more multicasts in one packet.
+    /// Sends a run (consecutive multicasts processed as a unit) of two or more messages in one
+    /// packet.
     Run(OutRun),
     /// An operation on the streams of the layer with this protocol id.
     Stream(ProtId, StreamOp),

@@ -1,4 +1,4 @@
-//! Applies [`Protocol::on_payload`] to messages, batches and runs alike.
+//! Applies [`Protocol::on_payload`] to messages, batches and message runs alike.
 
 use crate::types::message_run::Order;
 use crate::wire::Body;
@@ -55,7 +55,8 @@ pub(super) fn run(
             changes.push(Changed { index, original_len, flow });
         }
     }
-    // A run derives its receipts from the payload lengths, and has no gaps or empty payloads.
+    // A run derives the credit to return from the payload lengths, and has no gaps or empty
+    // payloads.
     let is_intact = |c: &Changed| {
         c.flow == Flow::Pass
             && run.account.pool == Pool::Exempt
@@ -67,6 +68,7 @@ pub(super) fn run(
     RunFlow::Pass
 }
 
+/// Emits the messages of a run individually, without those that the layer dropped.
 #[cold]
 fn split(dir: Dir, run: &mut MessageRun, changes: Vec<Changed>, cx: &mut Cx<'_>) {
     let whole = MessageRun { payloads: core::mem::take(&mut run.payloads), ..*run };

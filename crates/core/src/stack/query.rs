@@ -113,15 +113,15 @@ pub enum Query<'a> {
     },
     /// Bytes that this member may multicast before its send window is full (reliable multicast).
     SendWindowCapacity(&'a Reply<u64>),
-    /// Accepted messages that are still queued. Only a layer that has some replies.
+    /// Accepted messages that are still queued. A layer replies only if it has such messages.
     Unsent(&'a Reply<Outstanding>),
-    /// Whether a matching application message is queued without a sequence number. Only a layer
-    /// that has one replies.
+    /// Whether a matching application message is queued without a sequence number. A layer replies
+    /// only if it has such a message.
     Queued(Filter, &'a Reply<()>),
     /// The serial number of the next application message, and the driver's backlog (admission).
     Submissions(&'a Reply<(u64, Backlog)>),
-    /// The missing responses to [`AckEvent::Confirm`](super::event::AckEvent::Confirm). Only a
-    /// layer that misses some replies (reliable layers).
+    /// The missing responses to [`AckEvent::Confirm`](super::event::AckEvent::Confirm). A layer
+    /// replies only if it is still waiting for responses (reliable layers).
     Unconfirmed(&'a Reply<Outstanding>),
     /// Whether messages to the destination are held above flow control. Admission replies only if
     /// they are, or if the channel is closed.
@@ -184,7 +184,8 @@ pub enum Query<'a> {
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
     /// The members for which the agreement on the primary view waits (PRIMARY).
     PrimaryAwaits(&'a Reply<Vec<Uuid>>),
-    /// Members that have left but still count in a view that this member must succeed (PRIMARY).
+    /// Members of earlier primary views, or attempted ones, that have announced that they are
+    /// leaving and no longer count as voters (PRIMARY).
     DepartedVoters(&'a Reply<Vec<Uuid>>),
 }
 

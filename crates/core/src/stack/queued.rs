@@ -1,6 +1,6 @@
 //! Finds application messages that are queued in the stack and have no sequence number yet.
 //!
-//! Messages on different [`Path`]s can overtake each other until they are numbered. An
+//! Messages on different [`Path`]s can overtake each other until they get a sequence number. An
 //! acknowledgement covers lower sequence numbers only, so a synchronous send or a flush first waits
 //! for the earlier messages that it could overtake. The admission layer gives every application
 //! message a serial number, and every layer that queues messages replies to
@@ -12,7 +12,8 @@ use crate::{Cx, Message, Query, Replied, Reply, SendToken, Uuid, wire};
 /// A sequence of queues that keeps its messages in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// Multicasts that go through the sequencer. They count as queued until they have come back.
+    /// Multicasts that go through the sequencer. They count as queued until the sequencer has
+    /// multicast them back to this member.
     Ordered,
     /// All other messages without the flag `OOB`.
     Regular,
@@ -63,6 +64,7 @@ pub struct Filter {
 /// The properties of a queued message that a [`Filter`] examines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
+    /// The position among the application's sends; 0 for messages of protocols.
     pub(crate) serial: u64,
     pub(crate) path: Path,
     /// Whether an operation waits for its admission. For a fragmented message, only the first

@@ -32,13 +32,15 @@ pub(crate) enum Loopback {
 pub(crate) enum Work {
     Down(usize, Box<Message>),
     Up(usize, Batch),
-    /// A run from the application, for the admission layer.
+    /// A message run (consecutive multicasts processed as a unit) from the application, for the
+    /// admission layer.
     Sends(MessageRun),
     RunDown(usize, MessageRun),
     RunUp(usize, MessageRun),
     Event(usize, Dir, Event),
     Operation(usize, Operation),
     Consumed(usize, Consumed),
+    /// The key and result of a resolved send token, for the layer that owns it.
     Sent(usize, u64, Result<(), SendRefusal>),
     Timer(usize, TimerKey),
     /// One payload of a run that the admission layer has split.

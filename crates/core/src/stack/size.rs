@@ -1,7 +1,7 @@
 //! Limits on the size of a message.
 //!
-//! The size must be checked before a sequence number is assigned. A numbered message that does not
-//! fit in a datagram would block all later messages permanently.
+//! The size must be checked before a sequence number is assigned. A message that has one and does
+//! not fit in a datagram would block all later messages permanently.
 
 use crate::wire::{Body, Encode};
 use crate::{Cx, Query, SendRefusal, wire};

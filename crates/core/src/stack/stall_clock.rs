@@ -15,7 +15,9 @@ const MIN_STALL: Duration = Duration::from_millis(250);
 /// therefore suspects members correspondingly later.
 #[derive(Debug, Default)]
 pub(crate) struct StallClock {
+    /// The time of the last input.
     last: Time,
+    /// The total length of all stalls.
     stalled: Duration,
 }
 

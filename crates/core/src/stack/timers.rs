@@ -11,8 +11,11 @@ pub struct TimerKey(pub u64);
 /// All timers of a stack.
 #[derive(Debug, Default)]
 pub struct Timers {
+    /// The (layer, key) of each timer, by (deadline, arming order).
     due: BTreeMap<(Time, u64), (usize, TimerKey)>,
+    /// The reverse index of `due`.
     armed: BTreeMap<(usize, TimerKey), (Time, u64)>,
+    /// The arming order of the next timer.
     next: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Trace events. Each is emitted once, at the place where it occurs. The simulator's oracles,
-//! transcripts, logs and counters are all derived from them.
+//! Trace events. Each is emitted once, at the place where it occurs. The simulator's invariant
+//! checks, transcripts, logs and counters are all derived from them.
 
 use crate::stack::query::WindowKind;
 use crate::wire::ProtId;
@@ -33,8 +33,8 @@ pub enum Trace {
         /// Its sequence number.
         seqno: i64,
     },
-    /// The message that NAKACK4 or UNICAST4 has just numbered is control traffic, which does not
-    /// wait for capacity in the window.
+    /// The message to which NAKACK4 or UNICAST4 has just assigned a sequence number is control
+    /// traffic, which does not wait for capacity in the window.
     Control {
         /// The destination; `None` for a multicast.
         to: Option<Uuid>,
@@ -267,7 +267,7 @@ pub enum Trace {
         /// The sender, if known.
         from: Option<Uuid>,
     },
-    /// The state of the edge's TCP connection to a peer changed.
+    /// The state of the node's TCP connection to a peer changed.
     Link {
         /// The peer's listening address.
         peer: SocketAddr,
@@ -275,7 +275,7 @@ pub enum Trace {
         /// "closed", "closed by the peer".
         what: &'static str,
     },
-    /// The edge did not send a packet.
+    /// The node dropped an outgoing packet instead of passing it to the driver.
     Unsent {
         /// The destination; `None` for the group.
         to: Option<SocketAddr>,

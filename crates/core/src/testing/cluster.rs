@@ -23,13 +23,16 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Returns a tagged UUID. The UUIDs are ordered like `n`.
+/// Returns the UUID of rgroups member `n`, tagged with the `REFERENCE_DIGESTS` capability. The
+/// UUIDs are ordered like `n`.
 pub(crate) fn tagged(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }
 
+/// A predicate on (sender, receiver, message) that returns `true` to drop the message.
 type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
+/// The members, and the recorded output of each. All vectors are indexed like `members`.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<TestStack>,
     /// Whether each member's application consumes its deliveries.
@@ -38,9 +41,11 @@ pub(crate) struct Cluster {
     pub(crate) unread: Vec<Vec<MessageList>>,
     /// All deliveries of each member, as (sender, payload).
     pub(crate) delivered: Vec<Vec<(Uuid, Bytes)>>,
+    /// The completed operations of each member.
     pub(crate) resolved: Vec<Vec<(OpId, OpResult)>>,
     /// The RPC requests that each member's application has received.
     pub(crate) requested: Vec<Vec<Requested>>,
+    /// The blocked sends of each member, with the members whose credit was exhausted.
     pub(crate) blocked: Vec<Vec<(Option<OpId>, Vec<Uuid>)>>,
     pub(crate) traces: Vec<Vec<(Time, Trace)>>,
     pub(crate) lose: Loss,
@@ -49,7 +54,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates tagged members 1 to `n` in one view.
+    /// Creates rgroups members 1 to `n` in one view.
     pub(crate) fn new(n: u64, mfc: &MfcConfig, ufc: &UfcConfig, frag_size: u64) -> Self {
         Self::of((1..=n).map(tagged).collect(), mfc, ufc, frag_size)
     }
@@ -58,7 +63,7 @@ impl Cluster {
         Self::over(&Vec::new, ids, mfc, ufc, frag_size)
     }
 
-    /// Creates tagged members 1 to `n` with SEQUENCER above flow control.
+    /// Creates rgroups members 1 to `n` with SEQUENCER above flow control.
     pub(crate) fn ordered(n: u64, mfc: &MfcConfig, ufc: &UfcConfig, frag_size: u64) -> Self {
         let sequencer = || -> Vec<Box<dyn Protocol>> {
             [Box::new(Sequencer::new(SequencerConfig::default())) as Box<dyn Protocol>].into()
@@ -149,6 +154,7 @@ impl Cluster {
         self.send_how(i, message, |_| {})
     }
 
+    /// Like [`Cluster::send`], but lets `configure` set the send options.
     pub(crate) fn send_how(
         &mut self,
         i: usize,
@@ -206,6 +212,7 @@ impl Cluster {
         panic!("the cluster did not become idle");
     }
 
+    /// Records the output of member `i`. Returns whether it consumed any delivery.
     fn drain(&mut self, i: usize) -> bool {
         let mut consumed = Vec::new();
         for ev in self.members[i].app_events() {

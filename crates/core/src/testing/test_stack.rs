@@ -27,7 +27,7 @@ pub(crate) fn view(n: u64, members: &[u64]) -> Arc<View> {
 }
 
 /// A stub transport. It sends each message as one frame, delivers each received frame as one batch
-/// per class, and loops multicasts back.
+/// per sender and class (multicast or unicast, regular or out of band), and loops multicasts back.
 #[derive(Debug)]
 pub(crate) struct StubTransport;
 
@@ -35,7 +35,7 @@ impl Protocol for StubTransport {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, ..Interests::default() };
         let (provides, needs_below, needs_above) = (&[][..], &[][..], &[][..]);
-        Spec { name: "FLOOR", id: None, interests, provides, needs_below, needs_above }
+        Spec { name: "STUB_TRANSPORT", id: None, interests, provides, needs_below, needs_above }
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -115,6 +115,7 @@ pub(crate) struct TestStack {
     pub(crate) below: Arc<Mutex<Vec<(Dir, Event)>>>,
     /// Events seen above them.
     pub(crate) above: Arc<Mutex<Vec<(Dir, Event)>>>,
+    /// The number of layers, which is the index at which downward events are injected.
     top: usize,
 }
 

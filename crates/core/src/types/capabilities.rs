@@ -55,8 +55,9 @@ pub fn repairs_tails(m: Uuid) -> bool {
     capabilities(m) & TAIL_REPAIR != 0
 }
 
-/// Returns whether `a` and `b` exchange reports about the tails of departed members. Members that
-/// retain messages repair the differences; members that retain none only detect them.
+/// Returns whether `a` and `b` exchange reports about the tails (last multicasts) of departed
+/// members. Members that retain messages repair the differences; members that retain none only
+/// detect them.
 #[must_use]
 pub fn share_tails(a: Uuid, b: Uuid) -> bool {
     is_rgroups(a) && is_rgroups(b) && repairs_tails(a) == repairs_tails(b)
@@ -140,10 +141,10 @@ mod tests {
     #[test]
     fn tagged_uuid_carries_its_capabilities() {
         let mut rng = Rng::new(1);
-        for caps in [0, 1, 0x80, 0x80_0000, 0xff_ffff] {
-            let m = make(&mut rng, caps);
+        for bits in [0, 1, 0x80, 0x80_0000, 0xff_ffff] {
+            let m = make(&mut rng, bits);
             assert!(is_rgroups(m));
-            assert_eq!(capabilities(m), caps);
+            assert_eq!(capabilities(m), bits);
         }
     }
 

@@ -32,11 +32,13 @@ pub struct Group {
     /// The primary status of the installed view; `None` without PRIMARY in the stack. Written by
     /// PRIMARY.
     pub primary: Option<PrimaryClaim>,
-    /// The end of this member's lease on the last primary view that it knows of. No other member
-    /// continues without it before then. The lease outlasts the view. Written by PRIMARY.
+    /// The end of this member's lease on the last primary view that it knows of. No primary view
+    /// without this member takes effect before then. The lease outlasts the view. Written by
+    /// PRIMARY.
     pub trusted_until: Time,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
+    /// The position of each member in the installed view.
     ranks: BTreeMap<Uuid, usize>,
 }
 
@@ -116,8 +118,9 @@ impl PrimaryClaim {
 }
 
 impl Group {
-    /// Whether a service that has installed `view` may grant locks or answer requests. With PRIMARY
-    /// that view must be the primary one. It lags behind while a state transfer holds views back.
+    /// Returns whether a service that has installed `view` may grant locks or answer requests. With
+    /// PRIMARY that view must be the primary one. The service's view lags behind the group's while
+    /// a state transfer holds views back.
     pub(crate) fn may_serve(&self, view: Option<&View>, now: Time) -> bool {
         let is_current = view.map(|v| v.id) == self.view.as_ref().map(|v| v.id);
         self.primary.is_none_or(|claim| is_current && claim.at(now) == PrimaryStatus::Yes)
@@ -239,6 +242,7 @@ pub struct AddressBook {
     entries: BTreeMap<Uuid, Entry>,
     /// The number of entries of non-members.
     non_members: usize,
+    /// The number of updates so far, which orders the entries by recency.
     clock: u64,
 }
 
@@ -246,7 +250,9 @@ pub struct AddressBook {
 struct Entry {
     name: Option<Arc<str>>,
     physical: Option<SocketAddr>,
+    /// The value of [`AddressBook::clock`] at the last update.
     touched: u64,
+    /// Whether the entry is exempt from eviction: this member, or a member of the view.
     member: bool,
 }
 

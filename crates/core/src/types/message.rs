@@ -8,8 +8,8 @@ use crate::{Uuid, wire};
 use alloc::boxed::Box;
 use core::ops::{Deref, DerefMut};
 
-/// A [`wire::Message`] with its token and synchronous request (going down) or its receipt (going
-/// up).
+/// A [`wire::Message`] with local metadata: its send token and acknowledgement request (going
+/// down), or its flow-control receipt (going up).
 ///
 /// A clone has no token, request, receipt or total-order position.
 #[derive(Debug, Default)]
@@ -42,9 +42,9 @@ pub struct Ordered {
 }
 
 impl Message {
-    /// Returns the member that numbered this multicast from `src`, and its sequence number. For an
-    /// ordered message that member is the sequencer. Returns `None` if the message has no multicast
-    /// sequence number.
+    /// Returns the member that assigned the sequence number of this multicast from `src`, and that
+    /// sequence number. For an ordered message that member is the sequencer. Returns `None` if the
+    /// message has no multicast sequence number.
     #[must_use]
     pub fn numbered(&self, src: Uuid) -> Option<(Uuid, i64)> {
         match &self.ordered {

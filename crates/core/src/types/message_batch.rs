@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 /// Consecutive messages of one sender.
 ///
-/// Both variants mean the same. A run is the compact form of plain multicasts, and
-/// [`MessageBatch::into_list`] expands it.
+/// The variants are equivalent representations. A [`MessageRun`] is the compact form of plain
+/// multicasts (see [`plain_payload`]), and [`MessageBatch::into_list`] expands it.
 #[derive(Debug)]
 pub enum MessageBatch {
     /// Individual messages.

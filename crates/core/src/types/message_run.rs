@@ -26,7 +26,7 @@ pub struct MessageRun {
     pub numbers: Option<(ProtId, i64)>,
     /// The payloads, one per message.
     pub payloads: Vec<Bytes>,
-    /// Going up: the account in which the messages were counted.
+    /// Going up: the flow-control account in which the messages were counted.
     pub account: Account,
     /// The run's position in total order.
     pub order: Order,
@@ -52,7 +52,8 @@ pub enum Order {
     },
 }
 
-/// The fields that all receipts of a run share.
+/// The flow-control account of a received run: the fields that the [`Receipt`]s of all its messages
+/// share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Account {
     /// The pool of the account.

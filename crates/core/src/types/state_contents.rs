@@ -34,6 +34,7 @@ pub enum Inclusion {
     Later,
 }
 
+/// The multicasts of one sender that a state contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Stream {
     /// The highest sequence number that the state contains.

@@ -44,6 +44,7 @@ pub struct ServiceId(pub &'static str);
 #[must_use = "the owner of a dropped token is never notified"]
 pub struct SendToken {
     pub(crate) owner: Owner,
+    /// The operation id for the application, or a value that the owning layer chose.
     pub(crate) key: u64,
     pub(crate) op: Option<OpId>,
 }

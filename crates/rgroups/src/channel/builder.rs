@@ -28,7 +28,8 @@ use tokio::sync::{oneshot, watch};
 
 /// The maximum length of a cluster name in bytes. The wire format has a signed 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;
-/// A fallback timeout for outgoing connections. The node normally abandons an attempt earlier.
+/// A fallback timeout for outgoing connections. The node (the protocol stack and its connection
+/// logic) normally abandons an attempt earlier.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default of [`ChannelBuilder::inbound_limit`].
 const INBOUND_LIMIT: u64 = 64_000_000;
@@ -253,6 +254,8 @@ impl ChannelBuilder {
         Ok((Pump::new(member, owner), events))
     }
 
+    /// Binds the sockets and creates the member, without starting its driver. Also returns the
+    /// owner for the handles, and a receiver for the result of the join.
     #[expect(clippy::type_complexity, reason = "callers destructure the tuple immediately")]
     fn prepare(
         self,
@@ -315,8 +318,9 @@ impl ChannelBuilder {
     }
 }
 
-/// Returns how many consumed bytes a reader may accumulate before reporting them. The amount is a
-/// small fraction of the credit, so that withholding it does not stall a sender.
+/// Returns how many consumed bytes a reader may accumulate before reporting them to the driver. The
+/// amount is a small fraction of the flow control credit, so that withholding it does not stall a
+/// sender.
 fn consumed_report_threshold(plan: &StackPlan) -> u64 {
     const MAX_BYTES: u64 = 64_000;
     const DIVISOR: u64 = 16;

@@ -1,4 +1,8 @@
 //! The stream from which the application reads events.
+//!
+//! Each message carries a receipt, which records the flow control credit and the acknowledgement
+//! that are due once the application has consumed it. The stream collects the receipts and reports
+//! them to the driver (the member's event loop).
 
 use crate::channel::Owner;
 use crate::driver::command_queue::Request;
@@ -43,14 +47,18 @@ pub(crate) enum Delivery {
 #[derive(Debug)]
 pub struct Events {
     owner: Arc<Owner>,
+    /// Items taken from the event queue that have not been read yet.
     ready: VecDeque<Item>,
     from: Uuid,
+    /// The unread rest of the current message list, whose sender is `from`.
     batch: std::vec::IntoIter<core::Message>,
     run: Option<RunReader>,
     /// Receipts of the messages returned by the last poll. The next poll consumes them.
     held: Vec<Consumed>,
+    /// The bytes that the messages in `held` count against the event queue.
     held_weight: u64,
-    /// The sender and receipt position of the last returned message, until it is consumed.
+    /// The sender and RSVP counter id (`Receipt::place`) of the last returned message, until it is
+    /// consumed.
     last: Option<(Uuid, u32)>,
     /// Whether any message has been returned.
     has_read: bool,
@@ -58,10 +66,12 @@ pub struct Events {
     ignores_messages: bool,
     /// Receipts of consumed messages that have not been reported to the driver.
     unreported: Vec<Consumed>,
+    /// The bytes that the messages in `unreported` count against the event queue.
     unreported_weight: u64,
-    /// The multicasts included in a state that was fetched while earlier messages were still
-    /// unread.
+    /// The cut (the set of included multicasts) of a state that was fetched while earlier messages
+    /// were still unread.
     cut: Option<Arc<Cut>>,
+    /// The generation of the last cut that was picked up, used to detect a newer one.
     cut_generation: u64,
 }
 
@@ -71,6 +81,7 @@ struct RunReader {
     from: Uuid,
     /// The member in whose multicast stream the seqnos were assigned.
     numbered_by: Uuid,
+    /// The fields that all receipts of the run share.
     account: core::types::message_run::Account,
     /// The seqno of the last returned message.
     seqno: i64,
@@ -209,6 +220,7 @@ impl Events {
         self.ignores_messages = true;
     }
 
+    /// Returns the next buffered event, skipping fetched states.
     fn take_ready(&mut self) -> Option<Event> {
         loop {
             match self.take_delivery()? {
@@ -296,6 +308,7 @@ impl Events {
         self.mark_consumed();
     }
 
+    /// Reports the consumed messages to the driver, which returns their credit to the senders.
     fn report(&mut self) {
         if !self.unreported.is_empty() {
             let unreported = std::mem::take(&mut self.unreported);
@@ -319,6 +332,7 @@ impl Events {
         }
     }
 
+    /// Like `dequeue`, but discards messages if the reader ignores them.
     fn take_delivery(&mut self) -> Option<Delivery> {
         loop {
             match self.dequeue()? {
@@ -330,6 +344,7 @@ impl Events {
         }
     }
 
+    /// Returns the next buffered event or state, skipping messages that a fetched state contains.
     fn dequeue(&mut self) -> Option<Delivery> {
         self.refresh_cut();
         loop {

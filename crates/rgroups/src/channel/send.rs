@@ -13,7 +13,8 @@ use rgroups_core::{Command, OpResult};
 /// The result of [`Channel::try_send`].
 pub type TrySend = Result<(), TrySendError>;
 
-/// Returns the send queue of a message and its cost in bytes.
+/// Returns the send queue of a message and its cost in bytes. `QueueId::Free` is the queue of
+/// messages that bypass flow control.
 pub(super) fn queue_of(message: &Message) -> (QueueId, u64) {
     let queue = match message.dest() {
         _ if message.sent_flags().contains(Flags::NO_FC) => QueueId::Free,

@@ -1,4 +1,5 @@
-//! Builds a stack plan from parsed elements, and records the origin of each value.
+//! Builds a stack plan (the ordered protocols and their attributes) from parsed elements, and
+//! records the origin of each value.
 
 use super::ignored_attributes::Handling;
 use super::names::Resolution;
@@ -62,6 +63,7 @@ pub(super) struct Assembler<'a> {
     pub(super) session: &'a mut Session,
     pub(super) properties: &'a Properties,
     registry: &'a Registry,
+    /// The assembly built so far.
     pub(super) out: Assembly,
     /// The properties referenced so far.
     pub(super) referenced: BTreeSet<String>,
@@ -184,6 +186,7 @@ impl<'a> Assembler<'a> {
         self.out.plan.protocols[i] = config;
     }
 
+    /// Overrides an attribute of the admission layer, which is not listed among the protocols.
     fn set_admission(&mut self, attribute: &Attribute) {
         let Some(value) = self.value("ADMISSION", attribute) else { return };
         if let Err(e) = self.out.plan.set("ADMISSION", &attribute.name.text, &value.text) {
@@ -191,6 +194,7 @@ impl<'a> Assembler<'a> {
         }
     }
 
+    /// Applies one attribute to `config`. `written` is the protocol name as the file spells it.
     fn attribute(&mut self, config: &mut ProtocolConfig, written: &str, attribute: &Attribute) {
         let protocol = config.name();
         let is_transport = config.transport().is_some();

@@ -44,6 +44,8 @@ fn is_consequence(assembly: &Assembly, problem: &PlanProblem, all: &[PlanProblem
     }
 }
 
+/// Reports that no protocol provides `service`. Each dependent is a protocol name and whether it
+/// needs the service below (`true`) or above it.
 fn report_missing(
     session: &mut Session,
     assembly: &Assembly,
@@ -62,6 +64,7 @@ fn report_missing(
     finding.help.push(format!("add {provides} {} <{protocol}>", line_side(*below)));
 }
 
+/// Reports one problem at the location of the protocol that causes it.
 fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
     match problem {
         PlanProblem::NoTransport => no_transport(session, assembly),
@@ -111,6 +114,7 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
             ));
         }
         PlanProblem::BadSetting { what } => report_setting(session, assembly, what, true),
+        // Valid, but probably unintended, so only a warning.
         PlanProblem::Doubtful { what } => report_setting(session, assembly, what, false),
         other => {
             error_at(session, None, "RG0104", other.to_string(), None);
@@ -171,6 +175,7 @@ fn location(assembly: &Assembly, protocol: &str) -> Option<Span> {
     assembly.places.iter().find(|(n, _)| *n == protocol).map(|(_, s)| *s)
 }
 
+/// Returns a protocol and its location, for use as the related location of a diagnostic.
 fn beside<'a>(assembly: &Assembly, protocol: &'a str) -> Option<(&'a str, Span)> {
     location(assembly, protocol).map(|s| (protocol, s))
 }

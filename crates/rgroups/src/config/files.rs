@@ -75,6 +75,7 @@ impl<'a> Files<'a> {
         all
     }
 
+    /// Handles a file whose root element is not `<config>`.
     fn without_config(&mut self, root: Element) -> Option<Vec<Element>> {
         if let Some(description) = nested::root(self.session, &root) {
             let message = format!("<{}> is not a protocol stack: {description}", root.name.text);
@@ -90,6 +91,7 @@ impl<'a> Files<'a> {
         None
     }
 
+    /// Replaces each `<include>` element with the elements of the file that it names.
     fn included(&mut self, elements: Vec<Element>) -> Vec<Element> {
         let mut all = Vec::new();
         for e in elements {

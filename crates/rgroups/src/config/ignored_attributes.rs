@@ -37,7 +37,9 @@ const fn ignored(
     IgnoredAttribute { protocols, name, handling, why }
 }
 
+/// Matches every protocol. This and the following lists are values for `protocols`.
 const ALL: &[&str] = &[];
+/// The transports (`TP` is their base class in JGroups).
 const TP: &[&str] = &["UDP", "TCP", "SHARED_LOOPBACK"];
 const TCP: &[&str] = &["TCP"];
 const UDP: &[&str] = &["UDP"];
@@ -51,6 +53,7 @@ const UNICASTS: &[&str] = &["UNICAST3", "UNICAST4"];
 const GMS: &[&str] = &["GMS"];
 const STATES: &[&str] = &["STATE", "STATE_SOCK"];
 
+/// This and the following texts are reasons that several table entries share.
 const ONE_THREAD: &str = "rgroups runs each member on one thread, without thread pools";
 const NO_BUNDLER: &str = "rgroups bundles messages without a bundler queue or thread";
 const LOGS: &str = "logging is controlled by RGROUPS_LOG or --log";

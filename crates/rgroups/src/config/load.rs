@@ -25,6 +25,7 @@ use std::sync::Arc;
 pub struct ConfigLoader {
     properties: Properties,
     registry: Registry,
+    /// The attribute overrides, as (protocol, attribute, value).
     sets: Vec<(String, String, String)>,
 }
 
@@ -167,6 +168,7 @@ impl ConfigLoader {
         finish(Config { plan, origins, ..Config::empty("default") }, session)
     }
 
+    /// Applies the attribute overrides from [`ConfigLoader::set`].
     fn settings(&self, assembler: &mut Assembler<'_>) {
         for (protocol, attribute, value) in &self.sets {
             let name = format!("{protocol}.{attribute}");

@@ -403,6 +403,7 @@ impl Config {
         Ok(choice.map(|c| bind::LocalIp::from(&c).ip))
     }
 
+    /// Evaluates the `requested` bind rules, or the default ones, to select a local address.
     fn choose(&self, requested: Option<&BindAddr>) -> Result<BindChoice, ConnectError> {
         let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
         choose_bind_addr(requested.map(BindAddr::as_str), version).map_err(|e| {

@@ -53,6 +53,7 @@ fn children<'a>(session: &mut Session, e: &'a Element, name: &str) -> Vec<&'a El
     e.children.iter().filter(|c| c.name.text == name).collect()
 }
 
+/// Checks the `<fork-stacks>` block of FORK.
 fn forks(session: &mut Session, e: &Element) {
     if e.name.text != "fork-stacks" {
         let message = format!("unexpected <{}> inside <FORK>", e.name.text);
@@ -65,6 +66,7 @@ fn forks(session: &mut Session, e: &Element) {
     }
 }
 
+/// Checks the `<RelayConfiguration>` block of RELAY.
 fn sites(session: &mut Session, e: &Element) {
     if e.name.text != "RelayConfiguration" {
         let message = format!("unexpected <{}> inside RELAY", e.name.text);

@@ -78,6 +78,7 @@ impl Properties {
         Ok(())
     }
 
+    /// Expands one property. `inner` is the text between its `${` and `}`.
     fn property(&self, inner: &str, out: &mut Expanded, depth: usize) -> Result<(), Unclosed> {
         let (names, default) = match inner.split_once(':') {
             Some((names, default)) => (names, Some(default.trim())),

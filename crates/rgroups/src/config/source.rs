@@ -30,6 +30,7 @@ pub(super) struct Source {
 /// A byte range in a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
+    /// The index of the source in `Session::sources`.
     pub(super) source: usize,
     pub(super) start: usize,
     pub(super) end: usize,
@@ -105,6 +106,7 @@ impl Session {
         self.report(Severity::Note, code, Some(at), message.into())
     }
 
+    /// Adds a diagnostic, and returns it so that the caller can attach a label or help text.
     pub(super) fn report(
         &mut self,
         severity: Severity,
@@ -112,6 +114,7 @@ impl Session {
         at: Option<Span>,
         message: String,
     ) -> &mut Diagnostic {
+        // The sort key: diagnostics without a location come last.
         let rank = at.map_or((usize::MAX, 0), |s| (s.source, s.start));
         let (place, excerpt) = at.map_or((None, None), |s| self.locate(s));
         // At the limit, keep the earliest diagnostics and overwrite the last one.

@@ -46,6 +46,7 @@ impl ConfigLoader {
     }
 }
 
+/// Converts a parsed element. `is_protocol` is false for the elements of a nested block.
 fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: bool) -> Entry {
     let protocol = names::strip_package(&e.name.text);
     let written = |a: &Attribute| {

@@ -91,6 +91,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Warns if the next `len` bytes, which lie between tags, are not all whitespace.
     fn stray_text(&mut self, len: usize) {
         let piece = &self.text[self.pos..self.pos + len];
         let trimmed = piece.trim();
@@ -133,6 +134,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Skips whitespace and comments.
     fn whitespace(&mut self) {
         loop {
             let rest = self.rest();
@@ -144,6 +146,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Parses an end tag.
     fn close(&mut self) {
         let start = self.pos;
         let end = self.rest().find('>').map_or(self.text.len(), |i| self.pos + i);
@@ -189,6 +192,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Parses a start tag and its attributes.
     fn start(&mut self) {
         let tag = self.pos;
         self.pos += 1;
@@ -347,6 +351,7 @@ impl<'a> Reader<'a> {
         None
     }
 
+    /// Attaches a finished element to its parent, or makes it the root.
     fn add(&mut self, element: Element) {
         if let Some(parent) = self.open.last_mut() {
             parent.children.push(element);

@@ -1,4 +1,5 @@
-//! Formatting of probe responses: a header line that identifies the member, then one entry per key.
+//! Formats the responses to diagnostics requests from JGroups' Probe or `rgroups probe`: a header
+//! line that identifies the member, then one entry per requested key.
 
 use super::request::Request;
 use crate::config::Config;
@@ -49,6 +50,7 @@ const OPERATIONS: &[(&str, &str)] = &[
 #[derive(Debug)]
 pub(super) struct Snapshot<'a> {
     pub(super) shared: &'a Shared,
+    /// The address of the member's transport.
     pub(super) physical: SocketAddr,
     pub(super) config: &'a Config,
     pub(super) view: Option<View>,
@@ -85,6 +87,7 @@ impl Snapshot<'_> {
         text
     }
 
+    /// Returns the response entries for one requested key, as (name, value).
     fn key(&self, key: &str) -> Vec<(String, String)> {
         let (word, value) = match key.split_once('=') {
             Some((word, value)) => (word, Some(value)),
@@ -113,6 +116,7 @@ impl Snapshot<'_> {
         }
     }
 
+    /// Serves a query of the form `<protocol>[.<attribute>,...]`. Assignments are refused.
     fn jmx(&self, which: &str) -> Vec<(String, String)> {
         let (protocol, attributes) = which.split_once('.').unwrap_or((which, ""));
         if let Some((name, _)) = attributes.split_once('=') {
@@ -235,6 +239,7 @@ impl Snapshot<'_> {
         format!("local={:032x}\n{}", self.shared.local.to_bits(), known.join("\n"))
     }
 
+    /// Formats the highest delivered and received multicast seqnos of each sender.
     fn digest(&self) -> String {
         let windows = self.inspection.windows.iter().filter(|w| w.kind == "multicast");
         let one = |w: &Window| {
@@ -297,6 +302,7 @@ impl Snapshot<'_> {
         all.map(one).collect::<Vec<_>>().join("\n")
     }
 
+    /// Formats the oldest unstable message, and the members that delay message stability.
     fn stability(&self) -> String {
         let Some(s) = &self.inspection.stability else { return String::new() };
         let name = |m: &crate::Address| self.shared.label(*m);

@@ -35,6 +35,7 @@ impl DiscoveryProvider for CatchPanics {
 pub(crate) struct Worker {
     requests: mpsc::Sender<ProviderRequest>,
     outcomes: mpsc::Receiver<(ProviderRequest, ProviderOutcome)>,
+    /// The number of submitted requests whose outcome has not been polled.
     pending: usize,
 }
 

@@ -69,7 +69,9 @@ struct State {
 #[derive(Debug)]
 pub(crate) enum Refill {
     Items(VecDeque<Item>),
+    /// No item is queued yet.
     Nothing,
+    /// The member has ended and all items were taken.
     End,
 }
 
@@ -144,6 +146,7 @@ impl EventQueue {
         }
     }
 
+    /// Drops the messages without flow control that exceed the limit, and adds them to `released`.
     fn limit_exempt(
         &self,
         state: &mut State,

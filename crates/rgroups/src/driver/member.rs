@@ -78,12 +78,15 @@ pub(crate) struct Member {
     discard_own: bool,
     providers: Providers,
     budget: Budget,
+    /// Reports the outcome of the join to the connecting caller.
     join: Option<oneshot::Sender<Result<(), String>>>,
     phase: Phase,
     pending: Pending,
+    /// Network and discovery input of this turn.
     received: Vec<RawEvent>,
     /// Sends of this turn that are submitted to the stack as one batch.
     sends: Vec<send::SendRequest>,
+    /// Events of this turn, added to the application's event queue at its end.
     items: Vec<Item>,
     /// Messages that the driver consumed on behalf of the application, to be reported to the stack.
     released: Vec<Consumed>,
@@ -92,12 +95,16 @@ pub(crate) struct Member {
     dirty_queues: BTreeSet<QueueId>,
     max: BTreeMap<QueueId, u64>,
     stats: Stats,
+    /// Start of the wait for credit that is not yet added to `stats.blocked_on_credits`.
     waiting_since: Option<Time>,
+    /// Whether the logical name of a member of the view is still unknown.
     names_missing: bool,
     timer_deferral: TimerDeferral,
     warnings: Warnings,
     blocked_warnings: BlockedWarnings,
+    /// Whether the last turn left work, so that the next one starts without waiting.
     busy: bool,
+    /// The progress through the command queue that was last reported to the stack.
     backlog: Backlog,
     transfers: StateTransfers,
     /// The last published primary status of this member's view, with its expiry time.
@@ -506,6 +513,7 @@ impl Member {
         });
     }
 
+    /// Publishes the send windows, the primary status and the leader to the channel's handles.
     fn publish(&mut self, now: Time) {
         let mut completed = self.pending.take_completed();
         let mut queues = std::mem::take(&mut self.dirty_queues);

@@ -11,8 +11,11 @@ use tokio::sync::oneshot;
 pub(super) struct Pending {
     /// The caller of each operation, and for a send its queue.
     open: HashMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>)>,
+    /// The number of sends in `open`.
     sends: usize,
+    /// Results that have not been passed to their callers yet.
     results: Vec<Reply>,
+    /// Completed sends per queue since the last [`Pending::take_completed`].
     completed: BTreeMap<QueueId, u32>,
 }
 

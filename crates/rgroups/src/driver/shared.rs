@@ -181,7 +181,7 @@ impl Shared {
         until != u64::MAX && until <= self.clock.now().0
     }
 
-    /// Publishes this member's primary claim.
+    /// Publishes this member's primary claim: the primary status of its view and when it expires.
     pub(crate) fn set_claim(&self, claim: Option<PrimaryClaim>) {
         let until = match claim {
             Some(PrimaryClaim {

@@ -11,6 +11,7 @@ use rgroups_core::{Query, Stack};
 /// Maximum payload size of each kind of send queue, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SizeLimits {
+    /// The limit for messages without flow control.
     free: u64,
     multicast: u64,
     unicast: u64,

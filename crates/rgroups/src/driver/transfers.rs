@@ -11,11 +11,14 @@ use std::sync::{Arc, Weak};
 /// The active state transfers of one member.
 #[derive(Debug, Default)]
 pub(crate) struct StateTransfers {
+    /// The running fetches, each with the queue that its reader reads.
     fetches: HashMap<OpId, Arc<ChunkQueue>>,
     /// States that their readers have reassembled, held until the stack reports their position in
     /// the event stream.
     assembled: HashMap<OpId, Bytes>,
+    /// Completed fetches whose callers have not been notified yet.
     fetched: Vec<(Arc<ChunkQueue>, Fetched)>,
+    /// The progress of the states that this member provides, by request id.
     send_progress: HashMap<u64, Weak<SendProgress>>,
 }
 

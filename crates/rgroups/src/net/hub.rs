@@ -1,4 +1,5 @@
-//! An in-memory datagram network for members of one process, used by the `in_process` preset.
+//! A hub: an in-memory datagram network for members of one process, used by the `in_process`
+//! preset.
 //!
 //! It behaves like UDP with multicast, and drops datagrams when a receiver's queue is full.
 
@@ -29,12 +30,14 @@ fn hubs() -> MutexGuard<'static, Hubs> {
 
 #[derive(Debug, Default)]
 struct Hub {
+    /// The receive queue of each member, by virtual port number.
     ports: RwLock<BTreeMap<u16, Arc<Mailbox>>>,
 }
 
 #[derive(Debug)]
 struct Mailbox {
     queue: Mutex<Queue>,
+    /// Whether `queue` is non-empty. Can be read without taking the lock.
     filled: AtomicBool,
     waker: Arc<Waker>,
 }
@@ -63,6 +66,7 @@ pub(crate) struct Port {
     mailbox: Arc<Mailbox>,
     /// Whether a multicast found no other member and `NoHubPeers` has yet to be emitted.
     alone: bool,
+    /// The mailboxes whose owners the next `flush` wakes.
     to_wake: Vec<Arc<Mailbox>>,
 }
 

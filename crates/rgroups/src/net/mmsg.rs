@@ -3,7 +3,8 @@
 //! Platforms without `sendmmsg` fall back to one system call per datagram.
 //!
 //! On Linux, small datagrams with the same length and destination pass through the kernel as one
-//! buffer (`UDP_SEGMENT`, `UDP_GRO`). They are still separate datagrams on the wire.
+//! buffer, using generic segmentation offload (GSO, `UDP_SEGMENT`) and generic receive offload
+//! (GRO, `UDP_GRO`). They are still separate datagrams on the wire.
 
 #![allow(unsafe_code)]
 
@@ -15,7 +16,7 @@ use std::net::SocketAddr;
 
 /// Datagrams per system call.
 pub(crate) const BATCH: usize = 64;
-/// Size of a receive buffer in bytes, enough for any datagram.
+/// Size of a slot (one receive buffer) in bytes, enough for any datagram.
 pub(crate) const SLOT: usize = 65_536;
 /// Datagrams smaller than this many bytes are copied so that their slot can be reused. A slice
 /// would pin all [`SLOT`] bytes.

@@ -32,6 +32,7 @@ const WAKER: Token = Token(0);
 const UDP_UNICAST: Token = Token(1);
 const UDP_MULTICAST: Token = Token(2);
 const MPING: Token = Token(3);
+/// The first poll token of TCP listeners and connections.
 const FIRST_STREAM: usize = 8;
 
 /// Counters of a member's sockets.
@@ -68,6 +69,7 @@ pub(crate) struct Net {
     events: Events,
     datagrams: Datagrams,
     mping: Option<MpingSocket>,
+    /// The TCP listeners and connections.
     streams: Streams,
     faults: Faults,
     bound: Bound,

@@ -1,4 +1,5 @@
-//! The TCP listeners and connections of one member.
+//! The TCP listeners and connections of one member. They execute the operations of the node (the
+//! member's I/O-free protocol stack and connection logic) and report events to it.
 //!
 //! No connection blocks another: each has its own write queue, and reads are round-robin. An accept
 //! error never stops a listener; when file descriptors run out, accepting pauses briefly.
@@ -90,13 +91,17 @@ pub(crate) struct Streams {
     conns: BTreeMap<ConnId, Conn>,
     by_token: HashMap<usize, ConnId>,
     next_token: usize,
+    /// The id of the next accepted connection.
     next_accepted: u64,
+    /// The connections that may have unread input.
     readable: BTreeSet<ConnId>,
+    /// The connections that the next `flush` writes to.
     dirty: BTreeSet<ConnId>,
     events: VecDeque<RawEvent>,
     /// Whether `events` contains an event that requires an immediate turn.
     urgent: bool,
     accept_paused_until: Option<Instant>,
+    /// The read buffer that all connections share.
     chunk: BytesMut,
     connect_timeout: Duration,
     options: Options,
@@ -322,6 +327,7 @@ impl Streams {
         }
     }
 
+    /// Registers an accepted connection, or closes it if there are too many.
     fn adopt(
         &mut self,
         mut stream: TcpStream,
@@ -345,6 +351,7 @@ impl Streams {
         self.emit(RawEvent::Accepted { conn: id, port, from });
     }
 
+    /// Removes the connections whose deadline has passed.
     fn expire(&mut self) {
         let now = Instant::now();
         let due: Vec<ConnId> = self
@@ -527,7 +534,7 @@ impl Streams {
 fn open_listener(at: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     let s = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
     s.set_nonblocking(true)?;
-    // On Windows it would let two processes listen on one port.
+    // On Windows, `SO_REUSEADDR` would let two processes listen on one port.
     #[cfg(unix)]
     s.set_reuse_address(true)?;
     s.bind(&at.into())?;

@@ -28,8 +28,9 @@ pub(crate) enum Phase {
     Open,
     /// Fault injection: all data is discarded, and the connection is reset at `until`.
     Muted { until: Instant },
-    /// The node has closed the connection. Closing the socket immediately could lose data in
-    /// flight, so the queue is flushed, EOF is sent, and the peer's EOF is awaited until `until`.
+    /// This member has closed the connection. Closing the socket immediately could lose data in
+    /// flight, so the queue is flushed, EOF is sent, and the peer's EOF is awaited up to the
+    /// deadline `until`.
     ///
     /// `ended` is set once EOF was sent, or from the start if the peer is to close first.
     Draining { until: Instant, ended: bool },
@@ -48,11 +49,12 @@ pub(crate) struct Conn {
     /// the peer.
     pub(crate) peer: Option<SocketAddr>,
     queue: VecDeque<Bytes>,
+    /// The total size of `queue`, in bytes.
     queued: usize,
     writable: bool,
 }
 
-/// The result of a read.
+/// The result of a read: data, no data available, EOF (`End`) or an I/O error (`Broken`).
 pub(crate) enum Read {
     Bytes(Bytes),
     Nothing,
@@ -104,7 +106,8 @@ impl Conn {
         self.writable = true;
     }
 
-    /// Returns whether output is queued that no writable event will trigger.
+    /// Returns whether output is queued although the socket is writable. No writable event will
+    /// follow, so the caller must retry the flush.
     pub(crate) fn may_write(&self) -> bool {
         let open = matches!(self.phase, Phase::Open | Phase::Draining { .. });
         open && self.writable && !self.queue.is_empty()

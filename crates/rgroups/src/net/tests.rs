@@ -7,6 +7,7 @@ use rgroups_core::stack::net::ConnId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const LOOPBACK: LocalIp = LocalIp { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
+/// The listener of FD_SOCK2, which monitors peers over TCP connections.
 const MONITOR: Listener = Listener { offset: 100, port_range: 3 };
 
 fn udp(group: Option<SocketAddr>) -> Net {
@@ -75,6 +76,7 @@ fn datagram(to: Cast, bytes: impl Into<Bytes>) -> RawOp {
     RawOp::datagram(to, bytes.into())
 }
 
+/// Returns the payloads of the received datagrams.
 fn data(events: &[RawEvent]) -> Vec<Bytes> {
     let bytes = |e: &RawEvent| match e {
         RawEvent::Datagram { bytes, .. } => Some(bytes.clone()),

@@ -56,8 +56,10 @@ pub(crate) struct Udp {
     local: SocketAddr,
     group: Option<SocketAddr>,
     queue: Vec<(SocketAddr, Bytes)>,
+    /// The total size of `queue`, in bytes.
     queued: usize,
     output: Output,
+    /// The receive buffers that both sockets share.
     slots: Slots,
 }
 
@@ -206,6 +208,7 @@ impl Udp {
         self.queued = self.queue.iter().map(|(_, b)| b.len()).sum();
     }
 
+    /// Changes the readiness events for which the unicast socket is registered.
     fn watch(&mut self, registry: &Registry, interest: Interest, counters: &mut NetCounters) {
         if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, interest).is_err() {
             // The next flush retries.

@@ -48,7 +48,7 @@ pub struct Counter {
 #[non_exhaustive]
 pub enum CounterError {
     /// The stack has no COUNTER. The operation had no effect.
-    #[error("the stack has no COUNTER")]
+    #[error("counter operation failed: the COUNTER protocol is not in the channel's stack")]
     NotInStack,
     /// The channel is closed. An operation in flight may have been applied.
     #[error("the channel is closed")]

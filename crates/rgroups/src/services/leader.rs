@@ -39,6 +39,7 @@ use tokio::sync::watch;
 pub struct Leaders {
     shared: Arc<Shared>,
     inner: watch::Receiver<LeaderState>,
+    /// The value of `LeaderState::changes` when `next` last returned.
     seen: u64,
 }
 

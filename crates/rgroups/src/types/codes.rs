@@ -434,7 +434,12 @@ pub const ALL: &[Code] = &[
         "the target did not execute an RPC that is missing from its fetched state",
         "repeat the RPC for that member",
     ),
-    code("RG0901", None, "the stack has no COUNTER", "add it with config.on_top(\"COUNTER\")"),
+    code(
+        "RG0901",
+        None,
+        "a counter was used, but the COUNTER protocol is not in the stack",
+        "add it with config.on_top(\"COUNTER\")",
+    ),
     code(
         "RG0902",
         None,
@@ -459,7 +464,12 @@ pub const ALL: &[Code] = &[
         "too many counter operations are pending, or the counter name is too long",
         "wait for some of them to complete, or use a shorter name",
     ),
-    code("RG0911", None, "the stack has no LOCK", "add it with config.on_top(\"LOCK\")"),
+    code(
+        "RG0911",
+        None,
+        "a lock or semaphore was used, but the LOCK protocol is not in the stack",
+        "add it with config.on_top(\"LOCK\")",
+    ),
     code(
         "RG0912",
         None,
@@ -500,7 +510,7 @@ pub const ALL: &[Code] = &[
         "RG1002",
         None,
         "the fetched state is not a map of supported values",
-        "store only boxed numbers, booleans, characters, strings and byte arrays",
+        "store only Java primitive wrappers (such as Integer or Boolean), strings and byte arrays",
     ),
     code(
         "RG1003",

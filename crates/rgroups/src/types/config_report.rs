@@ -58,11 +58,14 @@ pub(crate) struct Excerpt {
 pub struct Diagnostic {
     pub(crate) severity: Severity,
     pub(crate) code: &'static str,
+    /// The equivalent JGroups message code.
     pub(crate) jgrp: Option<&'static str>,
     pub(crate) message: String,
     pub(crate) place: Option<Location>,
     pub(crate) excerpt: Option<Excerpt>,
+    /// The text printed after the underlined part of the excerpt.
     pub(crate) label: String,
+    /// The text printed after the location.
     pub(crate) beside: String,
     pub(crate) help: Vec<String>,
     /// The sort key among diagnostics of the same severity.

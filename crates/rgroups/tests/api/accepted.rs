@@ -22,12 +22,14 @@ fn count_messages_until_view(m: &mut Member) -> u32 {
     }
 }
 
+/// Blocks all traffic between `m` and the other members.
 fn isolate(m: &Member) {
     let physical_addrs = block_on(m.ch.inspect()).expect("open").physical;
     m.ch.admin()
         .block(physical_addrs.into_iter().filter(|(a, _)| *a != m.ch.address()).map(|(_, at)| at));
 }
 
+/// Checks that the surviving member receives everything that a member sends just before closing.
 fn sends_and_closes(config: impl Fn() -> Config) {
     for (count, size) in [(10_000, 64), (1_500, 1_000), (1, 10_000_000)] {
         for (leaver, to_all) in [(0, true), (1, true), (1, false)] {

@@ -7,6 +7,7 @@ use rgroups::{CounterError, Diagnose, block_on};
 use std::thread;
 use std::time::Duration;
 
+/// Returns a test configuration with COUNTER.
 fn counting(kind: Kind) -> rgroups::Config {
     config(kind).on_top("COUNTER").expect("valid position")
 }

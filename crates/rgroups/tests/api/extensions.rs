@@ -16,6 +16,7 @@ use rgroups::protocol::{
     StreamEvent, StreamOp, Traffic, Uuid, attributes,
 };
 use rgroups::{AckOptions, Config, ConfigLoader, Endpoint, Message, SendError, block_on};
+use rgroups_core::protocols::transport::TransportConfig;
 use rgroups_sim::cluster::{Cluster, Outgoing, Settings};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,6 +27,8 @@ fn with_layer(config: &Config, layer: impl Into<ProtocolConfig>) -> Config {
     Config::from_plan(plan)
 }
 
+/// Returns a stack with ZONE, the layer from the `custom_protocol` example. Its counter `crossed`
+/// counts the messages received from other zones.
 fn zone_stack(zone: &str) -> Config {
     let xml = r#"<config>
         <UDP/> <PING/> <pbcast.NAKACK2/> <UNICAST3/> <pbcast.STABLE/> <pbcast.GMS/> <MFC/> <UFC/>
@@ -95,7 +98,7 @@ fn custom_discovery_from_xml_runs_in_the_simulator() {
     std::fs::remove_dir_all(location).expect("the provider created it");
 }
 
-/// Blocks for a long time, or panics.
+/// A discovery provider whose lookup blocks for a long time (`true`) or panics (`false`).
 struct Broken(bool);
 
 impl DiscoveryProvider for Broken {
@@ -193,6 +196,7 @@ impl ServiceRequest for Ping {
 #[derive(Debug)]
 struct Echo {
     offset: u16,
+    /// The pending `Ping` request, if this member is the client.
     waiting: Option<SendToken>,
 }
 
@@ -260,8 +264,8 @@ impl DiscoveryProvider for PanicsOnPublish {
 fn panic_in_publish_does_not_prevent_the_lookup() {
     let config = config(Kind::Tcp);
     let _first = join(&config, "A");
-    let port = config.plan().settings("TCP").and_then(|tcp| tcp.get("bind_port")).expect("a port");
-    let endpoint: Endpoint = format!("127.0.0.1:{port}").parse().expect("an endpoint");
+    let Some(TransportConfig::Tcp(tcp)) = config.plan().transport() else { panic!("not TCP") };
+    let endpoint = Endpoint::from(SocketAddr::from(([127, 0, 0, 1], tcp.bind_port)));
     let mut plan = config.plan().clone();
     // With the id of TCPPING, so that A responds.
     plan.protocols[1] = ProtocolConfig::discovery("FAULTY", ProtId::TCPPING, move || {

@@ -31,6 +31,7 @@ fn leaving_member_closes_connections_gracefully() {
     let own = TcpListener::bind("127.0.0.1:0").expect("a port");
     peer.write_all(&handshake(own.local_addr().expect("bound").port()))
         .expect("the handshake is written");
+    // `EDGE` labels the counters of the member's network I/O layer.
     let connected = || {
         let counters = block_on(channel.inspect()).expect("open").counters;
         counters.iter().any(|(l, n, v)| l == "EDGE" && n == "connections_open" && *v == 1)

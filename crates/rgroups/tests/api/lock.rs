@@ -11,6 +11,7 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
+/// Returns a test configuration with LOCK.
 fn locking(kind: Kind) -> rgroups::Config {
     config(kind).on_top("LOCK").expect("valid position")
 }

@@ -20,6 +20,7 @@ fn open<K: Item, V: Item>(config: &Config, name: &str) -> Map<K, V> {
     block_on(builder.timeout(TIMEOUT).open("map")).expect("joins")
 }
 
+/// Opens the map on `n` members, and waits until each has installed the full view.
 fn group(config: &Config, n: usize) -> Vec<Map<String, u64>> {
     let maps: Vec<Map<String, u64>> =
         ["A", "B", "C", "D"][..n].iter().map(|name| open(config, name)).collect();
@@ -27,6 +28,7 @@ fn group(config: &Config, n: usize) -> Vec<Map<String, u64>> {
     maps
 }
 
+/// Polls until `done` holds. Panics on timeout.
 fn until(mut done: impl FnMut() -> bool) {
     let end = Instant::now() + TIMEOUT;
     while !done() {
@@ -50,6 +52,7 @@ fn watch<K: Item + Send + 'static, V: Item + Send + 'static>(
     rx
 }
 
+/// Asserts that all replicas are equal, and returns their entries.
 fn all_equal(maps: &[Map<String, u64>]) -> Vec<(String, u64)> {
     let first = maps[0].entries().expect("decodes");
     for m in maps {

@@ -78,7 +78,7 @@ fn stacks() -> [Config; 3] {
 
 #[test]
 fn wire_format_limits_are_enforced_exactly() {
-    let at = [
+    let within_limits = [
         custom(32, 10),
         custom(33, 0),
         "x".into(),
@@ -88,7 +88,7 @@ fn wire_format_limits_are_enforced_exactly() {
         nested(6, text("é", 1)),
         parts(65_536),
     ];
-    let beyond = [
+    let over_limits = [
         custom(31, 10),
         custom(-1, 10),
         nested(1, custom(32, 10)),
@@ -99,11 +99,11 @@ fn wire_format_limits_are_enforced_exactly() {
     for config in stacks() {
         let mut members = cluster(&config, 2);
         let ch = members[1].ch.clone();
-        for payload in &beyond {
+        for payload in &over_limits {
             let refused = block_on(ch.send(Message::multicast(payload.clone())));
             assert!(matches!(refused, Err(SendError::Unwritable { .. })), "{refused:?}");
         }
-        let sent = at.clone().map(Message::multicast);
+        let sent = within_limits.clone().map(Message::multicast);
         sent.iter().for_each(|m| block_on(ch.send(m.clone())).expect("sent"));
         for m in sent {
             let got = message(&mut members[0]);

@@ -7,6 +7,8 @@ use rgroups::{Config, Event, Message, PrimaryStatus, SendError, TrySendError, bl
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+/// Returns a stack with PRIMARY and a quorum of 2. `minority` is the policy of a member that is
+/// outside the primary partition.
 fn with_primary(minority: &str) -> Config {
     config(Kind::Tcp)
         .insert_above("GMS", "PRIMARY")

@@ -17,6 +17,7 @@ use std::time::Duration;
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHUNK_SIZE: usize = 10_000;
 
+/// Returns a test configuration that uses the given state transfer protocol.
 fn with(kind: Kind, protocol: &str) -> Config {
     config(kind).with_state_protocol(protocol).expect("a known protocol")
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+/// Joins a member that runs only while the test calls [`Pump::pump`], so that it can be paused.
 fn pumped(config: &Config, name: &str) -> (Pump, Events) {
     let builder = Channel::builder(config.clone()).name(name);
     let (mut pump, events) = builder.connect_pumped("test").expect("prepared");

@@ -107,6 +107,7 @@ pub(crate) fn numbers(m: &mut Member, count: usize) -> Vec<(Address, u32)> {
     (0..count).map(|_| number(&message(m))).collect()
 }
 
+/// Returns the sender of a message and the test number that [`numbered`] put in its payload.
 pub(crate) fn number(m: &Message) -> (Address, u32) {
     let bytes = m.bytes().expect("bytes");
     let head: [u8; 4] = bytes[..4].try_into().expect("a number");

@@ -78,6 +78,7 @@ fn stack(interests: &[Interests], mut batches: Vec<Batch>) -> Stack {
     stack
 }
 
+/// Runs `once` [`TIMES`] times with instruction counting, and returns the time taken.
 fn timed(mut once: impl FnMut()) -> Duration {
     let began = Instant::now();
     measured(&mut || (0..TIMES).for_each(|_| once()));
@@ -105,7 +106,7 @@ pub(crate) fn print_times() {
         let each = (0..20).map(|_| load()).map(|(n, took)| took.as_nanos() as f64 / n as f64);
         each.fold(f64::MAX, f64::min)
     };
-    println!("{:7.1} ns down 16 layers (gate: 150)", best(|| down(&sixteen_layers())));
-    println!("{:7.1} ns down the layers of udp.xml (gate: 60)", best(|| down(&udp())));
-    println!("{:7.1} ns up 16 layers, in batches of 32 (gate: 5)", best(up));
+    println!("{:7.1} ns down 16 layers (target: 150)", best(|| down(&sixteen_layers())));
+    println!("{:7.1} ns down the layers of udp.xml (target: 60)", best(|| down(&udp())));
+    println!("{:7.1} ns up 16 layers, in batches of 32 (target: 5)", best(up));
 }

@@ -33,6 +33,8 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 /// returns the number of operations performed.
 type Load = (&'static str, fn() -> u64);
 
+/// The workloads. A message run is a series of consecutive multicasts processed as a unit, and a
+/// turn is one event-loop iteration.
 const LOADS: [Load; 16] = [
     ("encode 64 B: in a message run", write_run),
     ("decode 64 B: in a message run", read_run),
@@ -158,6 +160,7 @@ fn with_no_op_layer() -> u64 {
     flow(Cluster::with_plan(4, &plan), 64, 500)
 }
 
+/// Measures bursts of `messages` multicasts of `size` bytes. Returns the number of deliveries.
 fn flow(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
     let payload = Bytes::from(vec![7; size]);
     let turns = (2_000 / messages).clamp(10, 200);
@@ -223,6 +226,7 @@ fn verdict(before: Option<f64>, now: f64) -> Option<&'static str> {
     }
 }
 
+/// Counts every workload and prints the results. Returns whether all are within the tolerance.
 fn compare() -> Result<bool, String> {
     let before = recorded();
     let record = std::env::var_os("RGROUPS_RECORD").is_some();

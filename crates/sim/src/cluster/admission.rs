@@ -17,6 +17,7 @@ pub(super) struct Admission {
     waiting: BTreeSet<OpId>,
     /// Number of waiting multicasts that completed since the last turn (event-loop iteration).
     completed: u32,
+    /// Whether the application has asked to disconnect.
     closed: bool,
 }
 
@@ -52,6 +53,7 @@ impl Admission {
         admitted
     }
 
+    /// Records that the stack has reported the result of `op`.
     pub(super) fn resolved(&mut self, op: OpId) {
         self.completed += u32::from(self.waiting.remove(&op));
     }

@@ -95,8 +95,9 @@ pub(crate) fn has_taken_effect(status: &Status) -> bool {
 }
 
 impl RpcBehaviour {
+    /// Encodes the request arguments of the RPC `op`, padded to `size` bytes.
     fn write(self, op: OpId, size: usize) -> Bytes {
-        let (kind, how) = match self {
+        let (kind, parameter) = match self {
             RpcBehaviour::Respond => (0u8, 0u32),
             RpcBehaviour::After(d) => (1, u32::try_from(d.as_millis()).unwrap_or(u32::MAX)),
             RpcBehaviour::Fail => (2, 0),
@@ -106,23 +107,24 @@ impl RpcBehaviour {
         };
         let mut args = op.0.to_be_bytes().to_vec();
         args.push(kind);
-        args.extend_from_slice(&how.to_be_bytes());
+        args.extend_from_slice(&parameter.to_be_bytes());
         args.resize(size.max(SMALLEST), 0);
         args.into()
     }
 
+    /// Decodes the arguments that `write` encoded.
     fn read(args: &[u8]) -> Option<(OpId, RpcBehaviour)> {
         let (op, rest) = args.split_first_chunk::<8>()?;
         let (kind, rest) = rest.split_first()?;
-        let (how, _) = rest.split_first_chunk::<4>()?;
-        let how = u32::from_be_bytes(*how);
+        let (parameter, _) = rest.split_first_chunk::<4>()?;
+        let parameter = u32::from_be_bytes(*parameter);
         let behaviour = match kind {
             0 => RpcBehaviour::Respond,
-            1 => RpcBehaviour::After(Duration::from_millis(u64::from(how))),
+            1 => RpcBehaviour::After(Duration::from_millis(u64::from(parameter))),
             2 => RpcBehaviour::Fail,
             3 => RpcBehaviour::Unknown,
             4 => RpcBehaviour::Hang,
-            5 => RpcBehaviour::Nest(u8::try_from(how).ok()?),
+            5 => RpcBehaviour::Nest(u8::try_from(parameter).ok()?),
             _ => return None,
         };
         Some((OpId(u64::from_be_bytes(*op)), behaviour))
@@ -132,9 +134,11 @@ impl RpcBehaviour {
 /// An incoming RPC that has not been responded to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct IncomingRpc {
+    /// The stack's id of the request, which the response must repeat.
     request: u64,
-    /// The RPC's id; `by` is its caller.
+    /// The operation id of the RPC at its caller.
     of: OpId,
+    /// The caller.
     by: Uuid,
 }
 
@@ -208,9 +212,9 @@ impl Cluster {
     }
 
     /// Sets how the application of `name` handles RPC requests.
-    pub fn handle(&mut self, name: &str, how: Handling) {
+    pub fn handle(&mut self, name: &str, handling: Handling) {
         if let Some(m) = self.member_mut(name) {
-            m.handling = how;
+            m.handling = handling;
         }
     }
 
@@ -222,6 +226,7 @@ impl Cluster {
         }
     }
 
+    /// Executes an incoming RPC. `local` is the time on the receiving node's clock.
     pub(super) fn requested(&mut self, incarnation: Incarnation, local: Time, request: &Requested) {
         let Invocation::Bytes { args, .. } = &request.ask else { return };
         let Some((op, behaviour)) = RpcBehaviour::read(args) else { return };
@@ -230,16 +235,18 @@ impl Cluster {
         if member.handling == Handling::Hangs {
             return;
         }
-        let nested = IncomingRpc { request: request.request, of: op, by: request.from };
+        let incoming = IncomingRpc { request: request.request, of: op, by: request.from };
         match behaviour {
-            RpcBehaviour::Respond => self.respond_to_rpc(incarnation, nested, ResponseKind::Value),
-            RpcBehaviour::Fail => self.respond_to_rpc(incarnation, nested, ResponseKind::Error),
+            RpcBehaviour::Respond => {
+                self.respond_to_rpc(incarnation, incoming, ResponseKind::Value)
+            }
+            RpcBehaviour::Fail => self.respond_to_rpc(incarnation, incoming, ResponseKind::Error),
             RpcBehaviour::Unknown => {
-                self.respond_to_rpc(incarnation, nested, ResponseKind::NoSuchMethod)
+                self.respond_to_rpc(incarnation, incoming, ResponseKind::NoSuchMethod)
             }
             RpcBehaviour::Hang => {}
             RpcBehaviour::After(how_long) => {
-                self.agenda.plan(self.now + how_long, SimEvent::Respond(incarnation, nested));
+                self.agenda.plan(self.now + how_long, SimEvent::Respond(incarnation, incoming));
             }
             RpcBehaviour::Nest(depth) => {
                 let behaviour = match depth {
@@ -252,7 +259,7 @@ impl Cluster {
                 let inner = self.issue_rpc(incarnation, None, &call, Some(op));
                 if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut())
                 {
-                    process.nested.insert(inner, nested);
+                    process.nested.insert(inner, incoming);
                 }
             }
         }
@@ -269,20 +276,20 @@ impl Cluster {
         };
         process.calls.remove(&op);
         if let Some(nested) = process.nested.remove(&op) {
-            let given = if complete { ResponseKind::Value } else { ResponseKind::Error };
-            self.respond_to_rpc(incarnation, nested, given);
+            let response_kind = if complete { ResponseKind::Value } else { ResponseKind::Error };
+            self.respond_to_rpc(incarnation, nested, response_kind);
         }
     }
 
     pub(super) fn respond_to_rpc(
         &mut self,
         incarnation: Incarnation,
-        nested: IncomingRpc,
-        given: ResponseKind,
+        incoming: IncomingRpc,
+        response_kind: ResponseKind,
     ) {
         let own = self.history.id(incarnation);
-        let IncomingRpc { request, of, by } = nested;
-        let answer = match given {
+        let IncomingRpc { request, of, by } = incoming;
+        let answer = match response_kind {
             ResponseKind::Value => CallAnswer::Done(value(of, own)),
             ResponseKind::Error => {
                 CallAnswer::Failed(Failure::Error { class: None, message: "asked for".into() })
@@ -293,7 +300,7 @@ impl Cluster {
             return;
         };
         process.commands.push_back(Respond { request, answer }.detached());
-        self.record(Some(incarnation), EventKind::RpcResponded(of, by, given));
+        self.record(Some(incarnation), EventKind::RpcResponded(of, by, response_kind));
         let delay = self.settings.turn_delay;
         self.wake(incarnation, delay);
     }

@@ -15,8 +15,9 @@ impl Cluster {
         }
     }
 
-    /// Counts the fate of a datagram from `from` to `to`, given its arrival times (none if it is
-    /// lost).
+    /// Counts whether a datagram from `from` to `to` is lost, blocked, duplicated or reordered,
+    /// given its arrival times (none if it is lost). Returns the data that `count_arrival` needs,
+    /// or `None` if the datagram is not counted.
     pub(super) fn count_departure(
         &mut self,
         from: Host,
@@ -49,7 +50,8 @@ impl Cluster {
         Some(InFlight { packet: packet.clone(), sender, view: self.view_at(to).map(|v| v.id) })
     }
 
-    /// Counts the fates that are determined when a datagram arrives.
+    /// Counts whether an arriving datagram crossed a view change, or came from a non-member or a
+    /// departed member.
     pub(super) fn count_arrival(&mut self, to: Host, in_flight: &InFlight) {
         let Some(view) = self.view_at(to) else { return };
         let sender = &self.history.incarnations[in_flight.sender.0];

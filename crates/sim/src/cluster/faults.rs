@@ -286,6 +286,7 @@ impl Cluster {
         self.with_streams(|s, cx| s.healed(cx));
     }
 
+    /// Records the directions that are currently blocked.
     fn record_split(&mut self) {
         let hosts = || (0..self.members.len()).map(Host);
         let directions = hosts().flat_map(|a| hosts().map(move |b| (a, b)));

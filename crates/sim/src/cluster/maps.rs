@@ -26,13 +26,17 @@ pub(super) struct SharedMap {
     open: bool,
     /// Pending changes, keyed by their current RPC.
     pub(super) changes: BTreeMap<OpId, PendingChange>,
+    /// Number of RPCs issued, from which the next operation id is derived.
     calls: u64,
 }
 
+/// A map change that has not ended.
 #[derive(Debug)]
 pub(super) struct PendingChange {
     change_id: usize,
+    /// The state machine that decides whether the change has ended or needs another RPC.
     commit: Commit,
+    /// The deadline.
     until: Time,
 }
 
@@ -52,8 +56,8 @@ impl Cluster {
     /// Returns `None` if the map is not open or the change is invalid.
     pub fn change(&mut self, name: &str, change: &Change, within: Duration) -> Option<usize> {
         let incarnation = self.incarnation(name)?;
-        let standing = self.map_of(incarnation).filter(|m| m.open)?.replicator.standing();
-        let commit = Commit::new(self.history.id(incarnation), change, standing).ok()?;
+        let sync_status = self.map_of(incarnation).filter(|m| m.open)?.replicator.standing();
+        let commit = Commit::new(self.history.id(incarnation), change, sync_status).ok()?;
         let change_id = self.history.facts.len();
         self.record(Some(incarnation), EventKind::Map(MapFact::Changes(change_id, change.clone())));
         self.send_change_rpc(
@@ -128,6 +132,7 @@ impl Cluster {
         });
     }
 
+    /// Applies `input` to the replicator, and performs the actions that it requests.
     fn update_map(&mut self, incarnation: Incarnation, input: impl FnOnce(&mut Replicator)) {
         let Some(map) = self.map_of(incarnation) else { return };
         let before = map.replicator.standing().in_step;
@@ -136,9 +141,9 @@ impl Cluster {
             self.record(Some(incarnation), EventKind::Map(MapFact::InStep(view)));
         }
         while let Some(map) = self.map_of(incarnation)
-            && let Some(duty) = map.replicator.poll()
+            && let Some(action) = map.replicator.poll()
         {
-            match duty {
+            match action {
                 ReplicatorAction::Answer(request, answer) => {
                     self.submit(incarnation, Respond { request, answer }.detached())
                 }

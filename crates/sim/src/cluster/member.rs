@@ -16,12 +16,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) name: String,
+    /// Number of processes started on this host.
     pub(super) incarnations: u32,
+    /// The offset and rate error of the host's clock.
     pub(super) drift: Drift,
     /// Minimum delay between an input and the turn (event-loop iteration) that processes it.
     pub(super) slowness: Duration,
     pub(super) consumption: Consumption,
     pub(super) state_policy: StatePolicy,
+    /// How the application handles RPC requests.
     pub(super) handling: Handling,
     /// Whether the application fails to process the messages it consumes.
     pub(super) failing: bool,
@@ -44,6 +47,7 @@ pub enum Consumption {
 pub(super) struct Process {
     pub(super) incarnation: Incarnation,
     pub(super) node: Node,
+    /// Whether the process is paused.
     pub(super) frozen: bool,
     /// Time of the next scheduled turn. Turns scheduled for any other time are stale and skipped.
     pub(super) turn_at: Option<Time>,
@@ -55,7 +59,9 @@ pub(super) struct Process {
     pub(super) providers: Providers,
     /// Items delivered to the application but not yet consumed.
     pub(super) unread: VecDeque<Unread>,
+    /// Whether the consumption of the next unread item is already scheduled.
     pub(super) consumption_planned: bool,
+    /// Receipts of consumed items, which the stack receives in the next turn.
     pub(super) consumed: Vec<Consumed>,
     /// The multicasts in the application's state, in order.
     pub(super) contents: Vec<MessageId>,
@@ -79,6 +85,7 @@ pub(super) struct Unread {
     pub(super) bytes: u64,
     /// The message id, if the item is an intact message.
     pub(super) message: Option<MessageId>,
+    /// The receipts to pass to the stack once the item is consumed.
     pub(super) receipt: Vec<Consumed>,
     pub(super) state_request: Option<StateRequest>,
     pub(super) chunk: Option<StateChunk>,

@@ -67,7 +67,8 @@ pub struct Settings {
     /// Whether every application holds a replica of a shared map, and fetches its state on start.
     pub map: bool,
     /// Whether multicasts that have credit are admitted immediately and enter the stack as message
-    /// runs, as in a channel. Otherwise the stack completes each send individually.
+    /// runs (consecutive multicasts processed as a unit), as in a channel. Otherwise the stack
+    /// completes each send individually.
     pub rows: bool,
     /// The default link between hosts.
     pub link: Link,
@@ -79,9 +80,11 @@ pub struct Settings {
     pub lookup_delay: Duration,
     /// Interval at which gauges are sampled; `None` disables sampling.
     pub sampling: Option<Duration>,
-    /// Whether the fate of messages is counted; see [`Cluster::coverage`].
+    /// Whether lost, duplicated, reordered and late messages are counted; see
+    /// [`Cluster::coverage`].
     pub coverage: bool,
-    /// Whether the history is recorded for the oracles. It is too large for very large groups.
+    /// Whether the history is recorded for the oracles (invariant checkers). Very large groups
+    /// disable it to save memory.
     pub history: bool,
     /// Whether the transcript keeps its lines as well as their hash.
     pub keep_lines: bool,
@@ -197,9 +200,11 @@ pub struct Cluster {
     settings: Settings,
     now: Time,
     rng: Rng,
+    /// The scheduled events.
     agenda: Agenda<SimEvent>,
     members: Vec<Member>,
     network: Network,
+    /// The simulated TCP connections.
     streams: Streams,
     history: History,
     transcript: Transcript,
@@ -211,9 +216,11 @@ pub struct Cluster {
     coverage: Coverage,
     /// The latest scheduled datagram arrival for each (from, to) pair.
     newest_arrival: BTreeMap<(Host, Host), Time>,
+    /// The transport's maximum packet size, in bytes.
     packet_limit: usize,
     /// Events processed since simulated time last advanced.
     events_this_instant: u32,
+    /// Whether a panic or a livelock has stopped the simulation.
     halted: bool,
     turn_count: u64,
     /// Padding added to every state, in bytes.
@@ -312,8 +319,8 @@ impl Cluster {
         self.members.iter().position(|m| m.name == name).map(Host)
     }
 
-    /// Returns the coverage of the run. Message fates are counted only for datagrams, and only with
-    /// [`Settings::coverage`].
+    /// Returns the coverage of the run. Lost, duplicated, reordered and late messages are counted
+    /// only for datagrams, and only with [`Settings::coverage`].
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.coverage.clone();

@@ -7,7 +7,8 @@ use rgroups_core::Uuid;
 use rgroups_core::wire::{Body, Encode, Message};
 use std::collections::BTreeMap;
 
-/// Sender, whether it is a multicast, kind, size.
+/// The properties that identify a short message: its sender, whether it is a multicast, its kind
+/// and its size.
 type Shape = (Uuid, bool, Kind, usize);
 
 /// See [`SentMessage::size`](crate::history::SentMessage::size).

@@ -42,8 +42,9 @@ impl Cluster {
         }
     }
 
-    /// Records the gauges that are checked at rest, such as each running node's unresolved sends
-    /// and the requested seqnos that it could not find.
+    /// Records the gauges that are checked at rest (after all faults have ended and all messages
+    /// have had time to arrive), such as each running node's unresolved sends and the requested
+    /// seqnos that it could not find.
     pub fn sample_rest(&mut self) {
         for i in 0..self.members.len() {
             let Some(process) = self.members[i].process.as_ref() else { continue };
@@ -127,6 +128,7 @@ fn gauge(stack: &Stack, names: &[&str]) -> u64 {
     sum
 }
 
+/// Returns the bytes of partially reassembled messages.
 fn assembling(stack: &Stack) -> u64 {
     let of = |m: &Uuid| stack.ask(|reply| Query::Reassembling(*m, reply)).unwrap_or_default();
     stack.group().members().iter().map(of).sum()

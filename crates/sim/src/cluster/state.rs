@@ -40,6 +40,7 @@ pub enum StateEnded {
 #[derive(Debug)]
 pub(super) struct StateRequest {
     request: u64,
+    /// The requester.
     by: Uuid,
     /// The state at the request's position in that queue.
     state: Bytes,
@@ -127,6 +128,7 @@ impl Cluster {
         Some(&self.process(name)?.contents)
     }
 
+    /// Takes a snapshot of the application's state, and queues the request of member `by`.
     pub(super) fn state_requested(&mut self, incarnation: Incarnation, request: u64, by: Uuid) {
         self.record(Some(incarnation), EventKind::StateRequested(by));
         let padding = self.padding;
@@ -159,6 +161,7 @@ impl Cluster {
         self.consume(incarnation);
     }
 
+    /// Records the result of a state transfer, and installs the state if one was received.
     pub(super) fn state_fetched(
         &mut self,
         incarnation: Incarnation,

@@ -63,7 +63,7 @@ impl Cluster {
         for event in &inputs {
             self.with_streams(|s, cx| s.on_read(incarnation, event, cx));
         }
-        let worked = self.guarded(incarnation, |node| {
+        let completed = self.guarded(incarnation, |node| {
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
@@ -75,7 +75,7 @@ impl Cluster {
             node.end_turn(local);
         });
         self.turn_count += 1;
-        if worked {
+        if completed {
             self.drain(incarnation, local);
         }
         self.plan_next_turn(incarnation);
@@ -131,6 +131,7 @@ impl Cluster {
         self.end_process(incarnation, Exit::Orderly);
     }
 
+    /// Handles the node's pending traces, events and I/O. Returns how the process ended, if it did.
     fn drain_polls(&mut self, incarnation: Incarnation, local: Time) -> Option<ProcessEnd> {
         let mut ending = None;
         let host = self.history.incarnations[incarnation.0].host;
@@ -254,8 +255,8 @@ impl Cluster {
         let MessageList { from, multicast, messages } = delivery;
         for m in messages {
             let bytes = m.length() as u64;
-            let named = self.payloads.identify(from, multicast, &m.body);
-            let recorded = match named {
+            let identified = self.payloads.identify(from, multicast, &m.body);
+            let recorded = match identified {
                 Ok(message) => EventKind::Delivered { message, from, multicast },
                 Err(why) => EventKind::Garbled { from, why },
             };
@@ -263,12 +264,12 @@ impl Cluster {
             let single = MessageList { from, multicast, messages: vec![m] };
             let unread = Unread {
                 bytes,
-                message: named.ok(),
+                message: identified.ok(),
                 receipt: single.consumed(),
                 ..Unread::empty(from)
             };
             if let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
-                if let (true, Ok(id)) = (multicast, named) {
+                if let (true, Ok(id)) = (multicast, identified) {
                     p.contents.push(id);
                 }
                 p.unread.push_back(unread);
@@ -308,6 +309,7 @@ impl Cluster {
         }
     }
 
+    /// Consumes the next unread item of a rate-limited application.
     pub(super) fn consume_one(&mut self, incarnation: Incarnation) {
         let delay = self.settings.turn_delay;
         let Some(member) = self.member_of(incarnation) else { return };

@@ -132,6 +132,7 @@ pub struct Streams {
     /// The properties shared by all kernels.
     pub kernel: Kernel,
     streams: BTreeMap<u64, Stream>,
+    /// Maps each process's connection id to the stream id and the end that the process holds.
     ends: BTreeMap<(Incarnation, ConnId), (u64, End)>,
     listeners: BTreeMap<SocketAddr, Listener>,
     hosts: BTreeMap<IpAddr, Host>,
@@ -486,9 +487,9 @@ impl Context<'_> {
             return Duration::from_micros(20);
         }
         let link = self.net.link(from, to);
-        let repeated =
+        let retransmission_delay =
             if self.rng.chance(link.loss) { Duration::from_millis(200) } else { Duration::ZERO };
-        link.delay + self.rng.duration(Duration::ZERO, link.jitter) + repeated
+        link.delay + self.rng.duration(Duration::ZERO, link.jitter) + retransmission_delay
     }
 }
 

@@ -71,7 +71,7 @@ enum EndState {
 #[derive(Debug)]
 pub(super) struct Side {
     host: Option<Host>,
-    holder: EndState,
+    state: EndState,
     /// Data written by the process but not yet accepted by the kernel.
     pub(super) queued: VecDeque<Bytes>,
     /// Whether a FIN follows the queued data.
@@ -84,14 +84,15 @@ pub(super) struct Side {
     last_arrival: Time,
     /// Segments that cannot reach the other end yet.
     held: VecDeque<Segment>,
+    /// The time at which the oldest segment in `held` was held back.
     stuck_since: Option<Time>,
 }
 
 impl Side {
-    fn new(host: Option<Host>, holder: EndState) -> Self {
+    fn new(host: Option<Host>, state: EndState) -> Self {
         Self {
             host,
-            holder,
+            state,
             queued: VecDeque::new(),
             fin_wanted: false,
             ended: false,
@@ -104,12 +105,12 @@ impl Side {
 
     /// Returns whether this end is still connecting.
     fn is_opening(&self) -> bool {
-        matches!(self.holder, EndState::Opening(..) | EndState::ClosedOpening)
+        matches!(self.state, EndState::Opening(..) | EndState::ClosedOpening)
     }
 
     /// Returns whether no process holds this end.
     fn is_unheld(&self) -> bool {
-        matches!(self.holder, EndState::Gone | EndState::Unaccepted)
+        matches!(self.state, EndState::Gone | EndState::Unaccepted)
     }
 }
 
@@ -169,20 +170,21 @@ impl Stream {
         conn: ConnId,
         reply_at: Time,
     ) -> SocketAddr {
-        self.acceptor.holder = EndState::Open(incarnation, conn);
+        self.acceptor.state = EndState::Open(incarnation, conn);
         self.acceptor.last_arrival = reply_at;
         let Host(host) = self.host_of(End::Opener);
         crate::addresses::ephemeral(Host(host), conn)
     }
 
+    /// Completes the connection attempt. Returns the process to notify.
     pub(super) fn establish(&mut self) -> Option<(Incarnation, ConnId)> {
-        match self.opener.holder {
+        match self.opener.state {
             EndState::Opening(incarnation, conn) => {
-                self.opener.holder = EndState::Open(incarnation, conn);
+                self.opener.state = EndState::Open(incarnation, conn);
                 Some((incarnation, conn))
             }
             EndState::ClosedOpening => {
-                self.opener.holder = EndState::Gone;
+                self.opener.state = EndState::Gone;
                 None
             }
             EndState::Unaccepted | EndState::Open(..) | EndState::Gone => None,
@@ -192,11 +194,11 @@ impl Stream {
     /// Fails the connection attempt. An acceptor that was already notified sees a reset on its
     /// first write.
     pub(super) fn fail(&mut self) -> Option<(Incarnation, ConnId)> {
-        match std::mem::replace(&mut self.opener.holder, EndState::Gone) {
+        match std::mem::replace(&mut self.opener.state, EndState::Gone) {
             EndState::Opening(incarnation, conn) => Some((incarnation, conn)),
             EndState::ClosedOpening | EndState::Unaccepted | EndState::Gone => None,
             open @ EndState::Open(..) => {
-                self.opener.holder = open;
+                self.opener.state = open;
                 None
             }
         }
@@ -204,7 +206,7 @@ impl Stream {
 
     /// Returns the process that holds `end`, if that end is open.
     pub(super) fn open_at(&self, end: End) -> Option<(Incarnation, ConnId)> {
-        match self.at(end).holder {
+        match self.at(end).state {
             EndState::Open(incarnation, conn) => Some((incarnation, conn)),
             EndState::Unaccepted
             | EndState::Opening(..)
@@ -241,12 +243,14 @@ impl Stream {
         *side.stuck_since.get_or_insert(now)
     }
 
+    /// Ends a stall and returns the held segments.
     pub(super) fn release(&mut self, from: End) -> VecDeque<Segment> {
         let side = self.side(from);
         side.stuck_since = None;
         std::mem::take(&mut side.held)
     }
 
+    /// Frees `bytes` of the window of `from`, after the other end has read them.
     pub(super) fn acknowledge(&mut self, from: End, bytes: usize) {
         let side = self.side(from);
         side.in_window = side.in_window.saturating_sub(bytes);
@@ -321,15 +325,15 @@ impl Stream {
         kernel: &Kernel,
         cx: &mut Context<'_>,
     ) -> Option<(Incarnation, ConnId)> {
-        let held_by = match self.at(end).holder {
+        let held_by = match self.at(end).state {
             EndState::Open(incarnation, conn) => (incarnation, conn),
             EndState::Opening(incarnation, conn) if how == Closing::Orderly => {
-                self.side(end).holder = EndState::ClosedOpening;
+                self.side(end).state = EndState::ClosedOpening;
                 self.side(end).fin_wanted = true;
                 return Some((incarnation, conn));
             }
             EndState::Opening(incarnation, conn) => {
-                self.side(end).holder = EndState::Gone;
+                self.side(end).state = EndState::Gone;
                 self.side(end).queued.clear();
                 if self.open_at(end.other()).is_some() {
                     self.send_reset(id, end, cx);
@@ -338,7 +342,7 @@ impl Stream {
             }
             EndState::Unaccepted | EndState::ClosedOpening | EndState::Gone => return None,
         };
-        self.side(end).holder = EndState::Gone;
+        self.side(end).state = EndState::Gone;
         match how {
             Closing::Orderly => {
                 self.side(end).fin_wanted = true;
@@ -360,7 +364,7 @@ impl Stream {
 
     /// Tears down `end`. Returns the process to notify.
     pub(super) fn shut(&mut self, end: End) -> Option<(Incarnation, ConnId)> {
-        let to_notify = match self.at(end).holder {
+        let to_notify = match self.at(end).state {
             EndState::Open(incarnation, conn) => Some((incarnation, conn)),
             EndState::Unaccepted
             | EndState::Opening(..)
@@ -368,7 +372,7 @@ impl Stream {
             | EndState::Gone => None,
         };
         let side = self.side(end);
-        side.holder = EndState::Gone;
+        side.state = EndState::Gone;
         side.queued.clear();
         side.held.clear();
         side.stuck_since = None;

@@ -100,7 +100,7 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), 
 }
 
 fn changes(h: &History) -> Vec<(Time, Change)> {
-    let mut led_by = BTreeMap::new();
+    let mut last_coordinator = BTreeMap::new();
     let mut changes = Vec::new();
     for f in &h.facts {
         let change = match &f.event {
@@ -111,7 +111,7 @@ fn changes(h: &History) -> Vec<(Time, Change)> {
             EventKind::Trace(Trace::Unsuspected { .. }) => Change::Unsuspect,
             EventKind::Trace(Trace::Merge { step: "started" }) => Change::MergeStart,
             EventKind::View(v) => {
-                let before = led_by.insert(f.incarnation, v.coordinator());
+                let before = last_coordinator.insert(f.incarnation, v.coordinator());
                 if before.is_some_and(|b| b != v.coordinator()) {
                     changes.push((f.at, Change::Coordinator));
                 }

@@ -1,8 +1,8 @@
-//! Coverage counters: the fate of each message kind, how waits ended, and which membership changes
-//! followed each other.
+//! Coverage counters: the network faults that each message kind met, how waits ended, and which
+//! membership changes followed each other.
 //!
-//! A swarm sums the counters of its seeds. An empty cell is a case that no seed tested (invariant
-//! O3).
+//! A swarm (a batch of randomized runs) sums the counters of its seeds into tables. An empty cell
+//! is a case that no seed tested (O3).
 
 mod events;
 mod waits;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
 
-/// The fate of a message in transit.
+/// A fault or race that a message met in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fate {
     /// The network lost the message.
@@ -62,8 +62,8 @@ impl Fate {
     }
 }
 
-/// Census labels of the message kinds for which every swarm should cover every fate. Other kinds
-/// get a row once a fate is recorded for them.
+/// Labels (protocol and header type) of the message kinds for which every swarm should cover every
+/// [`Fate`]. Other kinds get a row once a fate is recorded for them.
 const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_DIGEST_RSP, \
     GMS INSTALL_MERGE_VIEW, GMS JOIN_REQ, GMS JOIN_RSP, GMS LEAVE_REQ, GMS LEAVE_RSP, \
     GMS MERGE_REQ, GMS MERGE_RSP, GMS CANCEL_MERGE, GMS VIEW, GMS VIEW_ACK, MERGE3 INFO, \

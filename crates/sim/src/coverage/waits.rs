@@ -1,4 +1,5 @@
-//! Counts the outcomes of waits in the stack. A swarm should cover every outcome.
+//! Counts how waits in the stack ended, such as a send that waits for credit. A swarm (a batch of
+//! randomized runs) should cover every outcome.
 
 use crate::cluster::StateEnded;
 use crate::history::{EventKind, History, MessageId};
@@ -86,7 +87,7 @@ impl Wait {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Wait::CreditReceived => "credit: came",
+            Wait::CreditReceived => "credit: received",
             Wait::CreditDeadline => "credit: deadline",
             Wait::CreditReceiverLeft => "credit: receiver left",
             Wait::CreditClosed => "credit: closed",
@@ -98,8 +99,8 @@ impl Wait {
             Wait::JoinFailed => "join: failed",
             Wait::LeaveConfirmed => "leave: confirmed",
             Wait::LeaveTimedOut => "leave: timed out",
-            Wait::StateReceived => "state: given",
-            Wait::StateNoneAvailable => "state: nobody has one",
+            Wait::StateReceived => "state: received",
+            Wait::StateNoneAvailable => "state: no other member",
             Wait::StateNoProvider => "state: no provider",
             Wait::StateTimedOut => "state: timed out",
             Wait::TailRepaired => "tail repair: done",

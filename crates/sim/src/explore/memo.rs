@@ -26,9 +26,11 @@ pub(super) type StateId = u32;
 /// A node state. All input sequences that lead to it are equivalent.
 #[derive(Debug)]
 struct State {
+    /// The index of the node.
     site: usize,
     /// One transition into this state: the previous state, the input and the time.
     origin: Option<(StateId, InputId, Time)>,
+    /// The node's next timer deadline.
     deadline: Option<Time>,
     view: Option<Arc<View>>,
     /// Hash of the sequence of facts that the oracles have observed.
@@ -55,11 +57,12 @@ pub(super) struct Memo {
     known: HashMap<(u64, u64), StateId>,
     inputs: Vec<Input>,
     ids: HashMap<Input, InputId>,
+    /// The memoized transitions, by state, input and time.
     steps: HashMap<(StateId, InputId, Time), Rc<Transition>>,
     /// Cache of node instances by their current state. The newest states are kept.
     live: BTreeMap<StateId, Node>,
     /// Transitions that reached a known state by a different path.
-    joins: Vec<(StateId, StateId, InputId, Time)>,
+    alternative_paths: Vec<(StateId, StateId, InputId, Time)>,
 }
 
 /// Maximum number of cached node instances.
@@ -76,7 +79,7 @@ impl Memo {
             ids: HashMap::new(),
             steps: HashMap::new(),
             live: BTreeMap::new(),
-            joins: Vec::new(),
+            alternative_paths: Vec::new(),
         }
     }
 
@@ -180,7 +183,8 @@ impl Memo {
         let key = (state_hash(&node), seen);
         let id = match self.known.get(&key) {
             Some(id) => {
-                self.joins.extend(origin.map(|(from, input, now)| (*id, from, input, now)));
+                self.alternative_paths
+                    .extend(origin.map(|(from, input, now)| (*id, from, input, now)));
                 *id
             }
             None => {
@@ -238,9 +242,9 @@ impl Memo {
         for ((state, input, now), step) in &self.steps {
             transitions.entry(*state).or_default().push((*input, *now, Rc::clone(step)));
         }
-        let joins = std::mem::take(&mut self.joins);
+        let alternative_paths = std::mem::take(&mut self.alternative_paths);
         let mut compared = 0;
-        for (joined, from, by, at) in joins {
+        for (joined, from, by, at) in alternative_paths {
             for first in transitions.get(&joined).into_iter().flatten() {
                 let mut node = self.replay(from);
                 feed(&mut node, &self.inputs[by as usize], at);

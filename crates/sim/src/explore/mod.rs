@@ -18,7 +18,7 @@
 //!   times while packets are in flight, which then arrive after the timers.
 //! - The stack has no MERGE3, failure detection, flow control or fragmentation.
 //! - Every surviving member eventually learns of a crash, in any order and at any point of the
-//!   repair.
+//!   tail repair (agreement on the last multicasts of the crashed member).
 //! - A run ends when the surviving members have installed a view of exactly themselves, or after
 //!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change (B2).
 

@@ -59,6 +59,7 @@ const PROGRESS_STEPS: u64 = 1 << 14;
 struct FaultsUsed {
     losses: u8,
     crashes: u8,
+    /// Number of times that timers fired while packets were in flight.
     late: u8,
 }
 
@@ -74,7 +75,9 @@ struct SearchFrame {
 /// The oracles' verdict on an outcome.
 #[derive(Clone, Copy)]
 struct Verdict {
+    /// Whether no invariant was violated.
     sound: bool,
+    /// Whether a member reported that the survivors may have delivered different messages.
     unknown: bool,
 }
 
@@ -93,8 +96,10 @@ pub fn explore(
 pub(super) struct Search {
     pub(super) scene: Scene,
     limits: Limits,
+    /// Hashes of the visited states.
     seen: HashSet<u64>,
     path: Vec<SearchFrame>,
+    /// Cached verdicts, by the hash of the outcome.
     verdicts: HashMap<u64, Verdict>,
     pub(super) found: Exploration,
 }

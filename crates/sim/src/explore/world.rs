@@ -43,6 +43,7 @@ pub(super) struct World {
     /// Packets in flight, sorted by id.
     pub(super) packets: Vec<InputId>,
     pub(super) now: Time,
+    /// The start of the convergence timeout.
     began: Time,
 }
 

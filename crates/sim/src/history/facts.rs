@@ -21,6 +21,7 @@ pub struct Facts {
 #[derive(Clone, Debug, Default)]
 struct Index {
     all: BTreeMap<Incarnation, Vec<usize>>,
+    /// Only the views and membership state changes.
     lifecycle: BTreeMap<Incarnation, Vec<usize>>,
     phases: Vec<(Phase, usize)>,
 }

@@ -1,4 +1,7 @@
-//! The record of a run that the oracles check: every fact once, in chronological order.
+//! The record of a run, which the oracles (invariant checkers) read: every fact once, in
+//! chronological order.
+//!
+//! "At rest" means after all faults have ended and all messages have had time to arrive.
 
 mod facts;
 
@@ -243,7 +246,8 @@ pub enum EventKind {
     RpcResponded(OpId, Uuid, ResponseKind),
     /// An event of the replicated map.
     Map(MapFact),
-    /// The application was notified that the remaining deliveries in this view may not be uniform.
+    /// The application was notified that the remaining deliveries in this view are not guaranteed
+    /// to be uniform (received by all members before any member delivers them).
     NotUniform,
     /// The application started an operation on a counter or a lock.
     ObjectOpStarted(ObjectCall),

@@ -184,8 +184,9 @@ impl<M: Model> Search<'_, M> {
             if call.begun > first_end {
                 break;
             }
-            let twin = |j: &usize| self.calls[*j].ended.is_none() && self.calls[*j].op == call.op;
-            if done.contains(i) || call.ended.is_none() && next.iter().any(twin) {
+            let is_equal_indeterminate =
+                |j: &usize| self.calls[*j].ended.is_none() && self.calls[*j].op == call.op;
+            if done.contains(i) || call.ended.is_none() && next.iter().any(is_equal_indeterminate) {
                 continue;
             }
             next.push(i);
@@ -205,8 +206,8 @@ impl<M: Model> Search<'_, M> {
             return;
         }
         let calls: Vec<_> = next.iter().take(8).map(|i| self.calls[*i]).collect();
-        let words =
+        let description =
             format!("{} operations linearized, then {state:?}; next {calls:?}", done.count());
-        self.best = (done.count(), words);
+        self.best = (done.count(), description);
     }
 }

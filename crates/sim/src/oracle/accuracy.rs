@@ -14,7 +14,9 @@ use rgroups_core::{Time, Trace, Uuid};
 
 /// A suspicion that was passed to the membership protocol.
 struct Suspicion {
+    /// The member that raised the suspicion.
     by: Incarnation,
+    /// The suspected member.
     of: Uuid,
     at: Time,
     /// The position in the history.

@@ -8,6 +8,7 @@ const REQUIRED: &str = "A1 A2 A3 A4 A5 A6 A7 A8 A9 A10 A11 A12 A13 A14 A15 A16 B
     F1 F2 F3 F4 F5 F6 F7 G1 G2 G3 H1 H2 H3 H4 H5 H6 H7 I1 I2 I3 J1 J2 J3 J4 J5 J6 K1 K2 K3 K4 K5 K6 \
     M3 M4 N1 O1 P1 P2 P3";
 
+/// A row of the table: an invariant id, the module that checks it and a test of that check.
 struct Row {
     invariant: String,
     oracle: String,

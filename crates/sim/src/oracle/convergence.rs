@@ -53,6 +53,7 @@ pub fn alive_at(h: &History, position: usize) -> Vec<Incarnation> {
         .collect()
 }
 
+/// B1: at `position`, all live members share one view that contains exactly them.
 fn one_view(h: &History, position: usize) -> Vec<Violation> {
     let alive = alive_at(h, position);
     let expected: BTreeSet<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
@@ -114,6 +115,7 @@ fn no_departed_members(h: &History, position: usize) -> Vec<Violation> {
     found
 }
 
+/// B2: at `position`, no live member is joining, leaving, merging or suspended.
 fn no_transient_state(h: &History, position: usize) -> Vec<Violation> {
     const TRANSIENT: [&str; 4] = ["joining", "leaving", "merging", "suspended"];
     let mut found = Vec::new();

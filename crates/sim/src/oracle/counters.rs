@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 
 /// An operation on a counter.
 struct CounterOperation<'a> {
+    /// The member that started the operation.
     by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,

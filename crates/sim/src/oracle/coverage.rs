@@ -14,7 +14,9 @@ use std::sync::Arc;
 struct SyncOp<'a> {
     caller: Incarnation,
     kind: SyncKind,
+    /// The index in `History::facts` at which the operation began.
     began: usize,
+    /// The index at which it ended.
     ended: usize,
     /// The caller's view when the operation began.
     view: Option<Arc<View>>,
@@ -35,6 +37,7 @@ struct Index<'a> {
     open: BTreeMap<OpId, (Incarnation, usize)>,
     /// The position at which the send of each message returned.
     returned: BTreeMap<MessageId, usize>,
+    /// The position at which each application consumed each message.
     consumed: BTreeMap<(Incarnation, MessageId), usize>,
     /// The reliable multicasts that each member passed to its application, in order.
     delivered: BTreeMap<Incarnation, Vec<(usize, MessageId)>>,

@@ -51,7 +51,9 @@ pub(super) struct MemberLog {
     pub(super) deliveries: Vec<Delivered>,
 }
 
+/// The delivery of one message to one member.
 pub(super) struct Delivered {
+    /// The position of the delivery: its index in `History::facts`.
     pub(super) at: usize,
     pub(super) message: MessageId,
     from: Uuid,

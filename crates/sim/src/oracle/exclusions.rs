@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns every sample of unread bytes as (position, receiver, sender, bytes, limit).
 ///
+/// `limit` is the documented exemption from the memory bound, if one applies.
+///
 /// A sender does not wait for a receiver outside its view. The limit applies from the exclusion
 /// until the receiver is back in that view and has consumed the backlog.
 pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<Limit>)> {

@@ -1,4 +1,5 @@
-//! Lower bounds on a [`Tally`]. They fail a swarm whose oracles have stopped checking.
+//! Lower bounds on a [`Tally`]. They fail a swarm (a batch of randomized simulation runs) whose
+//! oracles have stopped checking.
 
 use super::tally::Tally;
 use std::str::FromStr;
@@ -13,7 +14,9 @@ pub struct Floors(Vec<Floor>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Floor {
     invariant: String,
+    /// The minimum number of checked cases.
     checked: u64,
+    /// The minimum percentage of cases that is checked rather than exempted.
     percent: u64,
 }
 

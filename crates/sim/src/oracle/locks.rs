@@ -24,9 +24,11 @@ const FOREVER: Time = Time(u64::MAX);
 
 /// An attempt to acquire a lock.
 struct Attempt<'a> {
+    /// The member that made the attempt.
     by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,
+    /// The time at which the attempt ended, and the fencing token or the failure.
     ended: Option<(Time, &'a Result<u64, LockFailure>)>,
     /// The time until which the lock was held, if it was acquired.
     held_until: Time,
@@ -38,8 +40,10 @@ struct Attempt<'a> {
 
 /// A lock that was granted.
 struct Hold<'a> {
+    /// The time of the grant.
     from: Time,
     token: u64,
+    /// The chain of primary views that the holder was in at the grant.
     chain: Option<usize>,
     attempt: &'a Attempt<'a>,
 }

@@ -110,8 +110,8 @@ pub fn replicas_lost_at(h: &History) -> Option<Time> {
     None
 }
 
-/// Converts a change for the linearizability checker. Only the changes that swarms make are
-/// supported.
+/// Converts a change for the linearizability checker. Only the changes that swarms (randomized
+/// simulation runs) make are supported.
 fn op(change: &Change) -> Option<MapOp> {
     match change {
         Change::Put { key, value } => Some(MapOp::Put(text(key), text(value).into())),

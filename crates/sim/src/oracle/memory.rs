@@ -104,6 +104,7 @@ fn excess_limit(held: u64, ceiling: u64, exempt: u64) -> Option<Limit> {
     (held > ceiling && held <= ceiling + exempt).then_some(Limit::ExcludedReceiver)
 }
 
+/// Returns the maximum size of the multicasts that a member may retain, in bytes.
 fn multicast_ceiling(c: &Conditions) -> u64 {
     const ROUNDS: u64 = 4;
     ROUNDS * c.stable_max_bytes * (c.members + 1)

@@ -6,6 +6,9 @@
 //! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself, P
 //! primary views.
 //!
+//! A *fact* is one recorded event, and its *position* is its index in `History::facts`. A run is
+//! *at rest* once faults and sends have ended and no message is in flight.
+//!
 #![doc = include_str!("invariants.md")]
 
 pub mod accuracy;

@@ -37,7 +37,9 @@ impl<'a> Timeouts<'a> {
 
 /// Checks that operations succeed once the group has converged.
 pub(super) struct Availability {
+    /// The time of convergence, if the run reached it.
     since: Option<Time>,
+    /// The documented limit that excuses failures, if no primary view can form.
     limit: Option<Limit>,
 }
 

@@ -104,6 +104,7 @@ fn all(periods: &[ViewPeriod]) -> Vec<MessageId> {
     periods.iter().flat_map(|s| s.delivered.iter().copied()).collect()
 }
 
+/// Reports two messages that `a` and `b` delivered in opposite orders.
 fn difference(
     h: &History,
     a: Incarnation,

@@ -63,8 +63,9 @@ struct Transition {
     came_from: Option<ViewId>,
     view: Arc<View>,
     next: Arc<View>,
-    /// The messages delivered before `next`. `within` is the subset delivered in `view`.
+    /// The messages delivered before `next`.
     before: BTreeSet<MessageId>,
+    /// The messages delivered in `view`.
     within: BTreeSet<MessageId>,
     /// The limit under which this member may disagree with the others.
     limit: Option<Limit>,

@@ -13,8 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A state request.
 struct Fetch<'a> {
+    /// The requester.
     by: Incarnation,
+    /// The position (index in `History::facts`) at which the request began.
     began: usize,
+    /// The timeout of the request.
     within: Duration,
     /// The position and the result of the request's end. `taken` is the state that the application
     /// received just before.

@@ -19,7 +19,9 @@ struct SyncSend {
     sender: Incarnation,
     level: SyncLevel,
     timeout: Option<Duration>,
+    /// The position (index in `History::facts`) at which the send began.
     from: usize,
+    /// The position at which the send ended.
     ended: Option<usize>,
 }
 
@@ -29,7 +31,9 @@ struct EndedSend<'a> {
     sender: Incarnation,
     level: SyncLevel,
     outcome: &'a SyncOutcome,
+    /// The position at which the send began.
     from: usize,
+    /// The position at which the send ended.
     to: usize,
 }
 
@@ -107,6 +111,7 @@ fn ended_sends(h: &History) -> Vec<EndedSend<'_>> {
 #[derive(Default)]
 struct Progress {
     delivered: BTreeMap<(Uuid, MessageId), usize>,
+    /// The position at which the application consumed the message.
     taken: BTreeMap<(Uuid, MessageId), usize>,
     transfers: Transfers,
 }

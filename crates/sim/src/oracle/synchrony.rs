@@ -208,6 +208,7 @@ pub(super) fn sent_in(h: &History) -> BTreeMap<MessageId, ViewId> {
     sent
 }
 
+/// Reports a multicast that only one of two members delivered between the same two views.
 fn difference(
     h: &History,
     c: &Conditions,

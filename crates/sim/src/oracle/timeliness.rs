@@ -62,6 +62,7 @@ fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation>
     found
 }
 
+/// Returns whether the fault stops a process (a crash or a pause).
 fn fails(span: &FaultSpan) -> bool {
     match span.kind {
         FaultKind::Death | FaultKind::Frozen => true,

@@ -1,4 +1,4 @@
-//! Compares two runs of one seed (C17 and O1).
+//! Compares two runs of one seed for equal transcripts (O1) and equal deliveries (C17).
 //!
 //! The same stack must produce the same run. Different bundling and fragmentation (smaller packets,
 //! more fragments) produce a different run with the same deliveries.

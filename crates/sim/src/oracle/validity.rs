@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 /// A period in which a send queue of a member waited for credit.
 pub(super) struct CreditWait {
+    /// The blocked sender.
     of: Incarnation,
     from: Time,
     to: Time,
@@ -58,6 +59,7 @@ type Stream<'a> = (Incarnation, Option<&'a [Uuid]>);
 pub(super) struct Obligations<'a> {
     h: &'a History,
     logs: &'a [MemberLog],
+    /// The position (index in `History::facts`) at which each message was accepted.
     pub(super) accepted: &'a BTreeMap<MessageId, usize>,
     pub(super) transfers: Transfers,
     /// The position at which each message was first delivered to each member.

@@ -12,6 +12,7 @@ use rgroups_core::{Duration, Pool, Query, Trace, Uuid};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Expectation {
     condition: Condition,
+    /// The timeout. For `Quiet`, the length of the quiet period.
     within: Duration,
 }
 
@@ -19,6 +20,7 @@ pub(super) struct Expectation {
 enum Condition {
     View(String, Vec<String>),
     ViewsEqual,
+    /// Node `at` has delivered exactly `count` messages from node `of`.
     Delivered {
         at: String,
         count: usize,
@@ -27,13 +29,17 @@ enum Condition {
     /// None of these members was suspected. An empty list means no member at all.
     NoSuspicion(Vec<String>),
     SuspicionOf(String),
+    /// The node is not running.
     Gone(String),
+    /// The node has a send that has not completed.
     Blocked(String),
     Unblocked(String),
     ViewsAtMost(String, usize),
+    /// The node's multicast windows hold at most this many bytes.
     BytesAtMost(String, u64),
     /// No credit of any account is lost or duplicated. Holds only when nothing is in flight.
     CreditsWhole,
+    /// No node sends or retransmits a message, or requests a retransmission or credit.
     Quiet,
 }
 

@@ -155,6 +155,7 @@ fn difference(expected: &[String], shown: &[String]) -> String {
 struct ScenarioRunner {
     stack: String,
     seed: u64,
+    /// The settings from `set` commands, as protocol, attribute and value.
     attributes: Vec<(String, String, String)>,
     link: Link,
     cluster: Option<Cluster>,
@@ -169,6 +170,7 @@ impl ScenarioRunner {
         Self { stack: "udp".into(), seed: 1, attributes, link, cluster: None }
     }
 
+    /// Returns the number of facts recorded so far.
     fn facts(&self) -> usize {
         self.cluster.as_ref().map_or(0, |c| c.history().facts.len())
     }

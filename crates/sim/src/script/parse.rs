@@ -13,17 +13,26 @@ use rgroups_core::types::attributes::AttrValue;
 pub(super) enum Line {
     Stack(String),
     Seed(u64),
-    Set { protocol: String, attribute: String, value: String },
+    Set {
+        protocol: String,
+        attribute: String,
+        value: String,
+    },
+    /// Changes link properties, given as name and value.
     Link(Vec<(String, String)>),
     Nodes(NodeVerb, Vec<String>),
     Slow(String, Duration),
+    /// Sets a node's clock rate error, in parts per million.
     Drift(String, i32),
+    /// Sends a node random bytes this many times.
     Garbage(String, u32),
     Consume(String, ConsumeMode),
     Partition(Vec<Vec<String>>),
+    /// Blocks traffic from the first node to the second.
     Cut(String, String),
     Heal,
     Rule(RuleLine),
+    /// Removes all `drop` and `delay` rules.
     Pass,
     Send(SendLine),
     Run(Duration),
@@ -76,6 +85,7 @@ pub(super) struct SendLine {
     pub(super) try_only: bool,
     pub(super) loopback: bool,
     pub(super) rsvp: bool,
+    /// The timeout of the send.
     pub(super) within: Option<Duration>,
 }
 
@@ -216,6 +226,7 @@ pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Resul
     Ok(link)
 }
 
+/// Parses a percentage such as `5%` into a fraction.
 fn share(word: &str) -> Result<f64, String> {
     let percent = word.strip_suffix('%').and_then(|n| n.parse::<f64>().ok());
     percent.map(|p| p / 100.0).ok_or_else(|| format!("invalid percentage {word:?}"))

@@ -1,4 +1,4 @@
-//! Chooses the task of each seed.
+//! Chooses the task (fault profile, stack and features) of each seed.
 
 use super::{Configuration, Feature, Profile, Stack, Task, Transport};
 use rgroups_core::Rng;

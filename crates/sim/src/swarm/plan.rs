@@ -1,4 +1,4 @@
-//! The stacks that swarms run.
+//! The stacks that swarms (batches of randomized runs) use.
 //!
 //! They are the presets with small buffers and short timeouts, so that a one-minute run reaches
 //! conditions that would take a day in production.

@@ -155,10 +155,10 @@ const VIEW_SYNCHRONY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the time bounds of the swarm stacks, with a margin for slow clocks.
 fn bounds(c: &Configuration) -> Bounds {
-    let held_back = if c.link.reordering > 0.0 { 11 } else { 1 };
+    let reordering_factor = if c.link.reordering > 0.0 { 11 } else { 1 };
     let turns = Duration::from_millis(1);
     Bounds {
-        one_way: (c.link.delay + c.link.jitter) * held_back + turns,
+        one_way: (c.link.delay + c.link.jitter) * reordering_factor + turns,
         detection: FAILURE_TIMEOUT + HEARTBEAT * 2 + VERIFICATION * 2,
         verification: VERIFICATION,
         reconnection: Duration::from_secs(1),
@@ -191,8 +191,10 @@ fn stats(cluster: &Cluster) -> Stats {
 /// `UNICAST3.max_retransmit_time`, after which unicasts to a non-member are abandoned.
 const MAX_RETRANSMIT_TIME: Duration = Duration::from_secs(60);
 
+/// A configuration that is being executed.
 struct Run {
     cluster: Cluster,
+    /// The link to use after the fault phase: no loss, duplication or reordering.
     healthy: Link,
 }
 

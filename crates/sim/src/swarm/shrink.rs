@@ -115,17 +115,22 @@ pub fn shrink(
     Some(Shrunk { selection: best, drawn, script, violations, runs, minimal })
 }
 
+/// The state of the search for a smaller failing selection.
 struct Shrinking<'a> {
+    /// The complete configuration of the seed.
     drawn: &'a Configuration,
     invariant: &'static str,
+    /// The smallest selection found that still violates `invariant`.
     best: Selection,
     violations: Vec<Violation>,
+    /// The wall-clock deadline.
     until: Instant,
     runs: u64,
     progress: &'a mut dyn FnMut(usize),
 }
 
 impl Shrinking<'_> {
+    /// Returns the schedule indices of the events that remain.
     fn kept(&self) -> &[usize] {
         self.best.only.as_deref().unwrap_or_default()
     }
@@ -151,6 +156,7 @@ impl Shrinking<'_> {
         fails
     }
 
+    /// Like `attempt`, with only the events at these schedule indices.
     fn only(&mut self, only: Vec<usize>) -> bool {
         let quiet = self.best.quiet;
         self.attempt(Selection { only: Some(only), quiet })

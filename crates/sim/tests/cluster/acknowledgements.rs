@@ -20,6 +20,7 @@ fn presets() -> [StackPlan; 4] {
     [StackPlan::udp(), StackPlan::udp_new(), StackPlan::tcp(hosts()), StackPlan::tcp_new(hosts())]
 }
 
+/// Adds total order (SEQUENCER) to `plan`.
 fn ordered(plan: StackPlan, uniform: bool) -> StackPlan {
     plan.insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
 }
@@ -43,12 +44,14 @@ fn synchronous(message: Outgoing) -> Outgoing {
     Outgoing { sync: Some(sync), ..message }
 }
 
+/// Starts a flush. Its result is recorded like that of a send, under the returned id.
 fn flush(c: &mut Cluster, name: &str) -> MessageId {
     let id = MessageId(2_000_000);
     c.command(name, Command::Flush { op: OpId(u64::from(id.0)), timeout: None });
     id
 }
 
+/// Returns the history position and the latest result of `operation`.
 fn resolved(c: &Cluster, operation: MessageId) -> Option<(usize, &OpResult)> {
     c.history().facts.iter().enumerate().rev().find_map(|(at, fact)| match &fact.event {
         EventKind::Resolved(m, result) if *m == operation => Some((at, result)),
@@ -63,6 +66,7 @@ fn outcome(c: &Cluster, operation: MessageId) -> Option<(usize, &SyncOutcome)> {
     }
 }
 
+/// Returns the history position at which the application of `name` consumed `m`.
 fn consumed_at(c: &Cluster, name: &str, m: MessageId) -> Option<usize> {
     let mut facts = c.history().facts_of(c.incarnation(name).expect("running"));
     facts.find(|(_, f)| matches!(f.event, EventKind::Taken(taken) if taken == m)).map(|(at, _)| at)
@@ -288,6 +292,7 @@ fn after_a_failure(seed: u64) -> Cluster {
     c
 }
 
+/// Runs for three seconds, and returns the number of members that `operation` reports as failed.
 fn failures(c: &mut Cluster, operation: MessageId) -> usize {
     c.run_for(3 * SECOND);
     outcome(c, operation).expect("ended").1.failed.len()

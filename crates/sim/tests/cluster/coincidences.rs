@@ -26,6 +26,7 @@ fn fast_merging_stack() -> StackPlan {
         .with("MERGE3", "max_interval", "3000")
 }
 
+/// Adds total order (SEQUENCER) to `plan`.
 fn ordered(plan: StackPlan) -> StackPlan {
     plan.insert_below("FRAG2", SequencerConfig::default())
 }
@@ -43,6 +44,7 @@ fn await_view_size(c: &mut Cluster, names: &[&str], size: usize) {
     assert!(c.run_until(60 * SECOND, |c| names.iter().all(|n| has(c, n))), "{names:?}: {size}");
 }
 
+/// Drops all messages of one protocol and kind to `to`, from `from` or from any member.
 fn lose(c: &mut Cluster, from: Option<&str>, to: &str, protocol: &str, kind: &str) {
     let (from, to) = (from.and_then(|f| c.host(f)), c.host(to));
     c.add_rule(Rule::new(
@@ -79,6 +81,7 @@ fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
     facts(c, name).filter_map(message).collect()
 }
 
+/// Returns the result of the first state transfer of `name`.
 fn fetched<'a>(c: &'a Cluster, name: &str) -> Option<&'a StateEnded> {
     facts(c, name)
         .find_map(|w| if let EventKind::StateFetched(_, end) = w { Some(end) } else { None })
@@ -276,6 +279,7 @@ fn with_full_queue(to: Option<&str>) -> Cluster {
     c
 }
 
+/// Returns a synchronous send to only the members in `names`.
 fn among(names: &[&str]) -> Outgoing {
     let sync = Some(AckOptions { level: SyncLevel::OnReceive, timeout: None, to: None });
     let among = Some(names.iter().map(ToString::to_string).collect());

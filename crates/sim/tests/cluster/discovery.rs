@@ -18,6 +18,7 @@ fn settings(seed: u64, store: &Store) -> Settings {
     Settings::new(seed, plan)
 }
 
+/// Returns the view size of each running member.
 fn sizes(c: &Cluster) -> Vec<usize> {
     c.views().map(|view| view.map_or(0, |v| v.members.len())).collect()
 }

@@ -57,7 +57,8 @@ fn pause_shorter_than_timeout_causes_no_exclusion() {
     }
 }
 
-/// The ring changes while C is paused: its monitoring left neighbour departs, or a member joins.
+/// The ring in which each member monitors the next changes while C is paused: C's monitor B
+/// departs, or a member joins.
 #[test]
 fn paused_member_survives_ring_change() {
     type RingChange = fn(&mut Cluster);

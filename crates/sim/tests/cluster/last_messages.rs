@@ -27,6 +27,7 @@ fn group(seed: u64, plan: StackPlan) -> Cluster {
     c
 }
 
+/// Returns the members that a leaving member stopped waiting for, if it reported any.
 fn unconfirmed_receivers(c: &Cluster) -> Option<Vec<String>> {
     c.history().facts.iter().find_map(|f| match &f.event {
         EventKind::Undelivered(by) => {

@@ -46,13 +46,15 @@ fn await_view(c: &mut Cluster, names: &[&str]) {
 }
 
 /// Returns a change whose effect depends on the key's current value, so that order matters.
-fn change(current: Option<&Value>, n: usize, by: usize) -> Change {
-    let value = Value::Int((n * 10 + by) as i32);
+fn change(current: Option<&Value>, n: usize, writer: usize) -> Change {
+    let value = Value::Int((n * 10 + writer) as i32);
     match (n % 4, current) {
         (1, _) => Change::Put { key: key(n % 3), value },
         (2, _) => Change::Remove { key: key(n % 3) },
         (0, _) | (_, None) => Change::PutIfAbsent { key: key(n % 3), value },
-        (_, Some(was)) => Change::ReplaceIfEquals { key: key(n % 3), expected: was.clone(), value },
+        (_, Some(previous)) => {
+            Change::ReplaceIfEquals { key: key(n % 3), expected: previous.clone(), value }
+        }
     }
 }
 
@@ -61,9 +63,9 @@ fn run_changes(c: &mut Cluster, names: &[&str], duration: Duration) {
     let end = c.now() + duration;
     let mut n = 0;
     while c.now() < end {
-        for (by, name) in names.iter().enumerate() {
-            let was = c.replica(name).and_then(|r| r.get(&key(n % 3)).cloned());
-            c.change(name, &change(was.as_ref(), n, by), CHANGE_TIMEOUT);
+        for (writer, name) in names.iter().enumerate() {
+            let previous = c.replica(name).and_then(|r| r.get(&key(n % 3)).cloned());
+            c.change(name, &change(previous.as_ref(), n, writer), CHANGE_TIMEOUT);
         }
         n += 1;
         c.run_for(Duration::from_millis(7));
@@ -78,7 +80,7 @@ fn assert_replicas_equal(c: &Cluster, names: &[&str], case: &str) {
     }
 }
 
-/// Returns the number and outcome of each completed change.
+/// Returns the id and outcome of each completed change.
 fn outcomes(c: &Cluster) -> impl Iterator<Item = (usize, &MapEnd)> {
     c.history().facts.iter().filter_map(|f| match &f.event {
         EventKind::Map(MapFact::Changed(n, end)) => Some((*n, end)),
@@ -114,8 +116,8 @@ fn concurrent_put_if_absent_has_one_winner() {
         let ops: Vec<_> = NAMES
             .iter()
             .enumerate()
-            .map(|(by, name)| {
-                let put = Change::PutIfAbsent { key: key(n), value: Value::Int(by as i32) };
+            .map(|(writer, name)| {
+                let put = Change::PutIfAbsent { key: key(n), value: Value::Int(writer as i32) };
                 c.change(name, &put, CHANGE_TIMEOUT).expect("member is running")
             })
             .collect();
@@ -180,11 +182,11 @@ fn five_with_primary() -> (Cluster, [&'static str; 5]) {
 }
 
 /// Puts `value` and returns the outcome of the change.
-fn put(c: &mut Cluster, by: &str, value: i32) -> MapEnd {
+fn put(c: &mut Cluster, writer: &str, value: i32) -> MapEnd {
     let change = Change::Put { key: key(0), value: Value::Int(value) };
-    let number = c.change(by, &change, 100 * SECOND).expect("member is running");
+    let change_id = c.change(writer, &change, 100 * SECOND).expect("member is running");
     c.run_for(101 * SECOND);
-    outcomes(c).find(|(n, _)| *n == number).expect("the change has ended").1.clone()
+    outcomes(c).find(|(n, _)| *n == change_id).expect("the change has ended").1.clone()
 }
 
 #[test]

@@ -33,10 +33,12 @@ fn tuned(plan: StackPlan) -> StackPlan {
 
 const LARGE: usize = 400_000;
 
+/// Enables view synchrony.
 fn synchronous(plan: StackPlan) -> StackPlan {
     plan.with("GMS", "view_synchrony", "true")
 }
 
+/// Adds total order (SEQUENCER) to `plan`.
 fn ordered(plan: StackPlan) -> StackPlan {
     plan.insert_below("FRAG2", SequencerConfig::default())
 }
@@ -94,10 +96,12 @@ fn delivered_in_last_view(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
     messages
 }
 
+/// Returns whether `name` reported a view for which view synchrony does not hold.
 fn not_synchronous(c: &Cluster, name: &str) -> bool {
     facts(c, name).any(|event| matches!(event, EventKind::Trace(Trace::NotSynchronous { .. })))
 }
 
+/// Returns whether `name` reported that the survivors may have delivered different tails.
 fn flush_incomplete(c: &Cluster, name: &str) -> bool {
     facts(c, name).any(|event| matches!(event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
@@ -360,6 +364,7 @@ fn late_delivery_from_skipped_view_is_reported() {
     ] {
         let mut c = group(1, plan.clone(), &["A", "B", "C", "D"]);
         // D misses the decision on the next view, which adds a joiner or changes the sequencer.
+        // The decider is the member that decides which multicasts precede that view.
         let (decider, members) = if sender == Joiner { ("A", 5) } else { ("B", 3) };
         drop_messages(&mut c, decider, "D", "STABLE", "STABILITY");
         match sender {

@@ -14,11 +14,11 @@ const NAMES: [&str; 3] = ["A", "B", "C"];
 /// Runs ten rounds. In each, the two younger members call `act` fifty times each, and the oldest
 /// member crashes halfway through.
 fn run_with_coordinator_crashes(
-    top: impl Into<ProtocolConfig>,
+    protocol: impl Into<ProtocolConfig>,
     act: impl Fn(&mut Cluster, &str),
 ) -> Cluster {
     let mut c =
-        Cluster::new(Settings::new(1, StackPlan::udp().insert_above("STATE_TRANSFER", top)));
+        Cluster::new(Settings::new(1, StackPlan::udp().insert_above("STATE_TRANSFER", protocol)));
     c.form(&NAMES);
     c.set_links(Link { jitter: 40 * MS, ..Link::lan() });
     for oldest in NAMES.into_iter().cycle().take(10) {
@@ -45,8 +45,8 @@ fn outcomes(c: &Cluster) -> impl Iterator<Item = &ObjectResult> {
 
 #[test]
 fn lock_timeouts_leak_no_lock_across_coordinator_crashes() {
-    let mut c = run_with_coordinator_crashes(LockConfig::default(), |c, by| {
-        c.lock(by, "door", 50 * MS, 5 * MS);
+    let mut c = run_with_coordinator_crashes(LockConfig::default(), |c, member| {
+        c.lock(member, "door", 50 * MS, 5 * MS);
     });
     let acquired = |end: &&ObjectResult| matches!(end, ObjectResult::Locked(Ok(_)));
     let before = outcomes(&c).filter(acquired).count();
@@ -59,8 +59,8 @@ fn lock_timeouts_leak_no_lock_across_coordinator_crashes() {
 
 #[test]
 fn increments_apply_once_across_coordinator_crashes() {
-    let c = run_with_coordinator_crashes(CounterConfig::default(), |c, by| {
-        c.count(by, "visits", CounterAction::AddAndGet(1), 10_000 * MS);
+    let c = run_with_coordinator_crashes(CounterConfig::default(), |c, member| {
+        c.count(member, "visits", CounterAction::AddAndGet(1), 10_000 * MS);
     });
     let number = |end: &ObjectResult| match end {
         ObjectResult::Counted(Ok(n)) => *n,

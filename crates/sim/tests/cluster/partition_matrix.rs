@@ -137,9 +137,13 @@ fn run_traffic(c: &mut Cluster, duration: Duration) {
     }
 }
 
+/// The result of one case, as a row of the table.
 struct Row {
+    /// The side that is primary at the end of the partition.
     primary: &'static str,
+    /// Number of view installations, summed over all members.
     views: usize,
+    /// Time from the heal until all members share one view.
     convergence: Duration,
     problems: Vec<String>,
 }
@@ -166,8 +170,8 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
         c.crash(name);
     }
     run_traffic(&mut c, SECOND * 12);
-    let yes = |side: &[&str]| side.iter().any(|n| considers_itself_primary(&c, n));
-    let primary = match (yes(&case.smaller), yes(&case.larger)) {
+    let has_primary = |side: &[&str]| side.iter().any(|n| considers_itself_primary(&c, n));
+    let primary = match (has_primary(&case.smaller), has_primary(&case.larger)) {
         (true, true) => "both",
         (true, false) => "smaller",
         (false, true) => "larger",

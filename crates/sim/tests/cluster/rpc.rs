@@ -59,7 +59,9 @@ fn run_rpcs(c: &mut Cluster, duration: Duration) {
 
 /// The record of one RPC.
 struct RpcRecord {
+    /// The caller.
     by: Incarnation,
+    /// The start time.
     at: Time,
     ended: Option<(Time, CallEnd)>,
 }
@@ -89,6 +91,7 @@ fn read(c: &Cluster) -> (BTreeMap<OpId, RpcRecord>, BTreeMap<(OpId, Uuid), usize
     (rpcs, executions)
 }
 
+/// Returns the status of each target, or an empty slice if the RPC has not ended.
 fn rows(rpc: &RpcRecord) -> &[MemberResponse] {
     match &rpc.ended {
         Some((_, Ok(outcome))) => &outcome.rows,

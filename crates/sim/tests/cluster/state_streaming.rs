@@ -52,8 +52,8 @@ fn joins_while_all_send(seed: u64, link: Link) {
     c.start_with_state("C", 120 * SECOND);
     traffic(&mut c, &["A", "B"], 3 * SECOND);
     await_transfer(&mut c, "C");
-    let given = fetch_results(&c, "C");
-    assert!(matches!(given[..], [StateEnded::Received(_, n)] if n > 0), "{given:?}");
+    let results = fetch_results(&c, "C");
+    assert!(matches!(results[..], [StateEnded::Received(_, n)] if n > 0), "{results:?}");
     traffic(&mut c, &["A", "B", "C"], SECOND);
     assert_states_converge(&mut c, &["A", "B", "C"]);
 }

@@ -28,8 +28,8 @@ fn joins(seed: u64, mut c: Cluster) {
     c.start_with_state("C", 60 * SECOND);
     traffic(&mut c, &["A", "B"], 3 * SECOND);
     assert!(c.run_until(90 * SECOND, |c| !fetch_results(c, "C").is_empty()), "the transfer ends");
-    let given = fetch_results(&c, "C");
-    assert!(matches!(given[..], [StateEnded::Received(_, n)] if n > 0), "{given:?}");
+    let results = fetch_results(&c, "C");
+    assert!(matches!(results[..], [StateEnded::Received(_, n)] if n > 0), "{results:?}");
     traffic(&mut c, &["A", "B", "C"], SECOND);
     assert_states_converge(&mut c, &["A", "B", "C"]);
 }
@@ -252,9 +252,13 @@ fn held_back_view_does_not_end_rpc_to_later_joiner() {
 /// The outcome of a multicast at a member that fetched a state.
 #[derive(Debug, PartialEq)]
 struct MulticastOutcome {
+    /// Whether the member has the message, by delivery or through the state.
     known: bool,
+    /// Whether the sender counts the member as having acknowledged the message.
     acknowledged: bool,
+    /// Whether the sender counts the member as failed.
     failed: bool,
+    /// Whether the member emitted `MissingFromState`.
     reported: bool,
 }
 
@@ -263,6 +267,7 @@ const DELIVERED: MulticastOutcome =
 const REPORTED: MulticastOutcome =
     MulticastOutcome { known: false, acknowledged: false, failed: true, reported: true };
 
+/// Returns a synchronous multicast of `size` bytes.
 fn awaited(size: usize) -> Outgoing {
     let sync = AckOptions { level: SyncLevel::OnDeliver, timeout: Some(60 * SECOND), to: None };
     Outgoing { sync: Some(sync), ..Outgoing::new(None, size) }
@@ -270,7 +275,7 @@ fn awaited(size: usize) -> Outgoing {
 
 /// Runs until the state transfer of `name` has ended, and returns the outcome of `m` at that
 /// member.
-fn fate(c: &mut Cluster, name: &str, m: MessageId) -> MulticastOutcome {
+fn multicast_outcome(c: &mut Cluster, name: &str, m: MessageId) -> MulticastOutcome {
     c.run_for(20 * SECOND);
     assert!(
         matches!(fetch_results(c, name)[..], [StateEnded::Received(..)]),
@@ -315,7 +320,7 @@ fn provider_multicast_without_loopback_is_delivered_or_reported() {
                 }
                 m.expect("A runs")
             });
-            assert_eq!(fate(&mut c, "B", m), expected);
+            assert_eq!(multicast_outcome(&mut c, "B", m), expected);
         }
     }
 }
@@ -361,6 +366,6 @@ fn multicast_before_provider_joined_is_delivered_or_reported() {
         }
         c.run_for(ms(100));
         c.consumption("A", Consumption::Unlimited);
-        assert_eq!(fate(&mut c, "B", m), expected);
+        assert_eq!(multicast_outcome(&mut c, "B", m), expected);
     }
 }

@@ -51,10 +51,10 @@ struct Outcome {
 }
 
 /// Forms a group and crashes one member during a burst that it sends over a lossy network. Then
-/// crashes `more` other members at random times.
-fn run(seed: u64, more: usize) -> Outcome {
+/// crashes `extra_crashes` other members at random times.
+fn run(seed: u64, extra_crashes: usize) -> Outcome {
     let mut rng = Rng::new(seed);
-    let members = members(&mut rng).max(3 + more);
+    let members = members(&mut rng).max(3 + extra_crashes);
     let names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
     let settings = Settings::new(seed, StackPlan::udp());
     let keep_lines = env_u64("RGROUPS_TAIL_SEEDS") == Some(1);
@@ -71,7 +71,7 @@ fn run(seed: u64, more: usize) -> Outcome {
         cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(1)));
     }
     cluster.crash(victim);
-    for _ in 0..more {
+    for _ in 0..extra_crashes {
         cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(30)));
         let living: Vec<&String> =
             names.iter().filter(|n| cluster.incarnation(n).is_some()).collect();
@@ -124,12 +124,12 @@ fn run(seed: u64, more: usize) -> Outcome {
 }
 
 /// Runs all seeds and prints progress. Returns the number of seeds in which a tail was repaired.
-fn run_all(seeds: Range<u64>, more: usize, each: impl Fn(u64, &Outcome)) -> u64 {
+fn run_all(seeds: Range<u64>, extra_crashes: usize, each: impl Fn(u64, &Outcome)) -> u64 {
     let (mut repaired, mut incomplete, mut largest) = (0, 0, 0);
     let began = Instant::now();
     let mut last_progress = began;
     for seed in seeds.clone() {
-        let outcome = run(seed, more);
+        let outcome = run(seed, extra_crashes);
         each(seed, &outcome);
         repaired += u64::from(outcome.repaired);
         incomplete += u64::from(outcome.incomplete > 0);
@@ -139,7 +139,7 @@ fn run_all(seeds: Range<u64>, more: usize, each: impl Fn(u64, &Outcome)) -> u64 
             println!(
                 "{} further crashes: {} of {} seeds, up to {largest} members, {repaired} repaired, \
                  {incomplete} incomplete, {:.0} s",
-                more,
+                extra_crashes,
                 seed + 1 - seeds.start,
                 seeds.end - seeds.start,
                 began.elapsed().as_secs_f64()
@@ -160,10 +160,10 @@ fn survivors_agree_on_tail_of_crashed_sender() {
 
 #[test]
 fn survivors_agree_despite_more_crashes_during_repair() {
-    for more in [1, 2] {
+    for extra_crashes in [1, 2] {
         let seeds = seeds(40);
         let half = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(2);
-        run_all(half, more, |_, _| {});
+        run_all(half, extra_crashes, |_, _| {});
     }
 }
 

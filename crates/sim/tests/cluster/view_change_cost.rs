@@ -108,7 +108,7 @@ fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
     c.run_for(Duration::from_secs(5));
 
     c.count_traffic();
-    let seen = c.history().facts.len();
+    let first_fact = c.history().facts.len();
     let (change, name) = change;
     let expected = match change {
         Change::Join => {
@@ -135,7 +135,7 @@ fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
         bytes += amount.bytes;
     }
 
-    let facts = &c.history().facts[seen..];
+    let facts = &c.history().facts[first_fact..];
     let mut frozen: Vec<(Incarnation, Time)> = Vec::new();
     let mut installed: Vec<(Incarnation, Time)> = Vec::new();
     for f in facts {

@@ -110,6 +110,7 @@ impl Group {
         self.c.history().views_of(incarnation).into_iter().map(|(_, v)| v).collect()
     }
 
+    /// Returns the size of each view that `name` has installed.
     fn sizes(&self, name: &str) -> Vec<usize> {
         self.views(name).iter().map(|v| v.members.len()).collect()
     }

@@ -48,6 +48,7 @@ struct Segments {
     data: BTreeMap<u32, Bytes>,
 }
 
+/// Reassembles datagrams and TCP streams from IP packets.
 #[derive(Default)]
 struct Assembler {
     fragments: BTreeMap<(Ipv4Addr, Ipv4Addr, u8, u16), Vec<Fragment>>,

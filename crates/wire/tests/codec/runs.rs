@@ -1,4 +1,5 @@
-//! Tests of message runs: a run encodes like a message list, and no other packet decodes as a run.
+//! Tests of message runs (packets of multicasts with consecutive seqnos): a run encodes like a
+//! message list, and no other packet decodes as a run.
 #![allow(clippy::unwrap_used, reason = "the packets are built by the test")]
 
 use bytes::{Bytes, BytesMut};
@@ -19,17 +20,17 @@ fn payloads(n: usize) -> Vec<Bytes> {
     (0..n).map(|i| Bytes::from(vec![i as u8; 1 + i * 7])).collect()
 }
 
-fn message(prot: ProtId, number: i64, payload: Bytes) -> Message {
+fn message(prot: ProtId, nakack_seqno: i64, payload: Bytes) -> Message {
     let tp = TpHeader { cluster: Some(DEMO), rtt: Rtt::None };
     let m = Message::multicast(Body::bytes(payload))
-        .with_header(prot, Header::NakAck(NakAckHeader::Msg(number)))
+        .with_header(prot, Header::NakAck(NakAckHeader::Msg(nakack_seqno)))
         .with_header(ProtId::TP, Header::Tp(tp));
     Message { src: Some(FROM.into()), ..m }
 }
 
 fn list(prot: ProtId, first: i64, n: usize) -> Vec<Message> {
     let numbered = payloads(n).into_iter().zip(first..);
-    numbered.map(|(p, number)| message(prot, number, p)).collect()
+    numbered.map(|(p, nakack_seqno)| message(prot, nakack_seqno, p)).collect()
 }
 
 fn packet(messages: Vec<Message>) -> Bytes {
@@ -121,10 +122,11 @@ fn corrupt_run_agrees_with_frame_decoder() {
 
 #[test]
 fn wrapped_run_agrees_with_frame_codec() {
-    let outer = |(seqno, number)| {
-        let inner = Wrapped { sender: Uuid::new(3, number as u64), seqno, payload: b"ordered" };
+    let outer = |(seqno, nakack_seqno)| {
+        let inner =
+            Wrapped { sender: Uuid::new(3, nakack_seqno as u64), seqno, payload: b"ordered" };
         assert!(inner.encoded_len() <= Wrapped::MAX_PREFIX_LEN + inner.payload.len());
-        let plain = message(ProtId::NAKACK2, number, inner.to_bytes());
+        let plain = message(ProtId::NAKACK2, nakack_seqno, inner.to_bytes());
         let mut m = Message { headers: Default::default(), ..plain.clone() };
         m.headers.put(ProtId::SEQUENCER, inner.header());
         plain.headers.iter().for_each(|(id, h)| m.headers.put(id, h.clone()));

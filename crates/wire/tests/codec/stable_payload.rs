@@ -27,6 +27,7 @@ fn pairs(v: &Json, repeat: u64) -> Vec<SeqnoPair> {
     list
 }
 
+/// A test vector's base pairs, its resulting pairs, and the payload built from them.
 struct Case {
     base: Option<Vec<SeqnoPair>>,
     pairs: Vec<SeqnoPair>,

@@ -30,13 +30,13 @@ fn is_a_shorter_value(name: &str, length: usize) -> bool {
 
 #[test]
 fn truncated_test_vectors_fail_to_decode() {
-    let (mut cuts, mut shorter_values) = (0, 0);
+    let (mut rejected, mut shorter_values) = (0, 0);
     for v in vectors().into_iter().chain(extension_vectors()) {
         for n in 0..v.bytes.len() {
             let cut = v.bytes.slice(..n);
             match reencode(&v.kind, &cut) {
                 None => {}
-                Some(Err(_)) => cuts += 1,
+                Some(Err(_)) => rejected += 1,
                 Some(Ok(reencoded)) => {
                     assert!(
                         is_a_shorter_value(&v.name, n),
@@ -50,8 +50,8 @@ fn truncated_test_vectors_fail_to_decode() {
             }
         }
     }
-    println!("{cuts} prefixes rejected, {shorter_values} are shorter values of their type");
-    assert!(cuts > 10_000);
+    println!("{rejected} prefixes rejected, {shorter_values} are shorter values of their type");
+    assert!(rejected > 10_000);
 }
 
 #[test]

@@ -18,6 +18,7 @@ use std::fmt::Debug;
 /// One test vector.
 pub struct Vector {
     pub name: String,
+    /// The name of the encoded type, which selects the decoder in [`recode`].
     pub kind: String,
     pub fields: Json,
     pub bytes: Bytes,

@@ -1,4 +1,4 @@
-//! S0-8 and S0-14: credits of any size, and groups without flow control.
+//! Flow control with credits of any size (S0-8), and groups without flow control (S0-14).
 
 use super::*;
 use rgroups::{Channel, Config, Event, block_on};
@@ -16,8 +16,8 @@ crate::tests![
     synchronous_calls_are_bounded_without_flow_control => "S0-14";
 ];
 
-/// Experiment X5: with this `max_credits`, UFC in JGroups 5.5.6 has −1,294,967,296 credits and
-/// blocks every unicast forever, including the join response.
+/// With this `max_credits`, UFC in JGroups 5.5.6 has −1,294,967,296 credits and blocks every
+/// unicast forever, including the join response (experiment X5 in `catalogue`).
 fn max_credits_above_32_bit_signed_range_works() {
     const HUGE: u64 = 3_000_000_000;
     let mut c = group(credits(StackPlan::udp(), HUGE, 0.1), &["A", "B"]);
@@ -33,10 +33,11 @@ fn max_credits_above_32_bit_signed_range_works() {
     }
 }
 
-/// Collects the RG0414 warnings.
+/// Collects the warnings that credit exceeds the memory budget (RG0414).
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
+/// The fields of one log event, formatted as text.
 struct Line(String);
 
 impl Visit for Line {

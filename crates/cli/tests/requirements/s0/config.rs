@@ -1,4 +1,4 @@
-//! S0-7 to S0-11: flow control settings, loaded by the XML parser and observed in a running group.
+//! Flow control settings, loaded by the XML parser and observed in a running group (S0-7 to S0-11).
 
 use super::*;
 use rgroups::{Config, ConfigLoader, Severity};

@@ -1,4 +1,7 @@
-//! S0-2 to S0-6: credit accounting at sender and receiver, and sends without credit.
+//! Credit accounting at sender and receiver, and sends without credit (S0-2 to S0-6).
+//!
+//! `MAX` is the configured `max_credits`, and `now` returns the current index into the event
+//! history.
 
 use super::*;
 use rgroups_core::types::send::AckOptions;
@@ -141,8 +144,8 @@ fn message_above_max_credits_is_fragmented_or_refused() {
     }
 }
 
-/// Experiment X7: JGroups 5.5.6 blocks forever in the second send. It has 300,000 credits left at a
-/// threshold of 200,000, and sends no request.
+/// JGroups 5.5.6 blocks forever in the second send. It has 300,000 credits left at a threshold of
+/// 200,000, and sends no request (experiment X7 in `catalogue`).
 fn insufficient_remaining_credit_does_not_deadlock() {
     let plan = credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(2)), MAX, 0.2);
     let mut c = group(plan.without("FRAG2"), &["A", "B"]);
@@ -184,8 +187,8 @@ fn try_send_without_credit_names_the_slow_member() {
     assert_eq!(how, OpResult::Refused(SendRefusal::WouldBlock { by }));
 }
 
-/// Experiment X6: with a timeout of 3 s above a stalled MFC, JGroups 5.5.6 returns normally after 5
-/// s although the receiver has nothing.
+/// With a timeout of 3 s above a stalled MFC, JGroups 5.5.6 returns normally after 5 s although the
+/// receiver has nothing (experiment X6 in `catalogue`).
 fn sync_send_without_credit_times_out_as_not_sent() {
     let mut c = group(udp(), &["A", "B"]);
     c.consumption("B", Consumption::Stopped);

@@ -1,4 +1,5 @@
-//! S0: flow control. Shared helpers for simulated groups, their credit accounts and byte totals.
+//! Tests of the flow control requirements (S0), with shared helpers for simulated groups, their
+//! credit accounts and byte totals.
 
 mod bounds;
 mod config;
@@ -30,6 +31,7 @@ pub(crate) fn tests() -> Vec<crate::Test> {
 }
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The `max_credits` of the `udp` and `tcp` stacks, in bytes.
 const MAX: u64 = 1_000_000;
 
 fn ms(n: u64) -> Duration {

@@ -1,4 +1,4 @@
-//! S0-1, S0-15, S0-16, S0-18, S0-19: the sender is throttled to the slowest receiver.
+//! Flow control throttles the sender to the slowest receiver (S0-1, S0-15, S0-16, S0-18, S0-19).
 
 use super::*;
 use rgroups_sim::cluster::Consumption;

@@ -1,4 +1,4 @@
-//! S0-16: the `slow_member` policies for senders that wait for a member that does not consume.
+//! The `slow_member` policies for senders that wait for a member that does not consume (S0-16).
 
 use super::*;
 use rgroups_core::SendRefusal;
@@ -21,7 +21,7 @@ fn with_policy(policy: &str, seconds: u64) -> Cluster {
     group(plan.with("MFC", "slow_member_timeout", &format!("{}", seconds * 1_000)), &NAMES)
 }
 
-fn size(c: &Cluster, of: &str) -> usize {
+fn view_size(c: &Cluster, of: &str) -> usize {
     c.view(of).map_or(0, |v| v.members.len())
 }
 
@@ -31,7 +31,7 @@ fn default_policy_waits_and_excludes_no_member() {
     let sent = cast(&mut c, "A", 21, 50_000);
     c.run_for(600 * SECOND);
     assert_eq!(result(&c, sent[20]), None);
-    assert!(NAMES.iter().all(|n| size(&c, n) == 4));
+    assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
 }
 
 /// The timeout runs from the send call, wherever the message is queued. The error names the member.
@@ -54,7 +54,7 @@ fn fail_policy_fails_blocked_sends() {
     c.run_for(6 * SECOND);
     assert!(next.iter().all(|m| is_sent(&c, *m)), "sends succeed again with credit");
     assert_eq!(delivered(&c, "D").len(), 20 + 1 + 30, "failed messages must not be sent");
-    assert_eq!(size(&c, "A"), 4);
+    assert_eq!(view_size(&c, "A"), 4);
 }
 
 fn member_that_grants_no_credit_is_excluded_and_notified() {
@@ -65,9 +65,9 @@ fn member_that_grants_no_credit_is_excluded_and_notified() {
     let sent = cast(&mut c, "B", 40, 50_000);
     c.run_for(ms(19_900));
     assert_eq!(result(&c, sent[20]), None);
-    assert!(NAMES.iter().all(|n| size(&c, n) == 4), "no exclusion before the timeout");
+    assert!(NAMES.iter().all(|n| view_size(&c, n) == 4), "no exclusion before the timeout");
     assert!(c.run_until(5 * SECOND, |c| sent.iter().all(|m| is_sent(c, *m))), "B resumes");
-    assert!(["A", "B", "C"].iter().all(|n| size(&c, n) == 3));
+    assert!(["A", "B", "C"].iter().all(|n| view_size(&c, n) == 3));
     assert_eq!(total(&c, ByteTotal::Taken("C"), since), 2 * MAX);
     let rejoin_events = |c: &Cluster, of: &str| {
         let incarnation = c.incarnation(of);
@@ -78,12 +78,12 @@ fn member_that_grants_no_credit_is_excluded_and_notified() {
     assert_eq!(["A", "B", "C", "D"].map(|n| rejoin_events(&c, n)), [0, 0, 0, 1]);
     // D is alive, so a merge readmits it. It then stays, because it consumes again.
     c.consumption("D", Consumption::Unlimited);
-    assert!(c.run_until(90 * SECOND, |c| NAMES.iter().all(|n| size(c, n) == 4)));
+    assert!(c.run_until(90 * SECOND, |c| NAMES.iter().all(|n| view_size(c, n) == 4)));
     let before = delivered(&c, "D").len();
     cast(&mut c, "B", 100, 50_000);
     c.run_for(60 * SECOND);
     assert_eq!(delivered(&c, "D").len(), before + 100);
-    assert!(NAMES.iter().all(|n| size(&c, n) == 4));
+    assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
 }
 
 /// D needs 4 s per message, so the sender is always waiting for it.
@@ -93,7 +93,7 @@ fn a_member_that_is_merely_slow_is_never_excluded() {
     let since = now(&c);
     cast(&mut c, "A", 100, 50_000);
     c.run_for(240 * SECOND);
-    assert!(NAMES.iter().all(|n| size(&c, n) == 4));
+    assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
     assert!(total(&c, ByteTotal::Admitted("A"), since) < 100 * 50_000, "A must still be waiting");
     assert_eq!(gauge(&c, "A", "exclusions_asked"), 0);
 }
@@ -111,7 +111,7 @@ fn member_that_consumes_in_time_is_not_excluded() {
     c.consumption("D", Consumption::Stopped);
     // No sender is waiting for D, so the timeout does not run.
     c.run_for(100 * SECOND);
-    assert!(NAMES.iter().all(|n| size(&c, n) == 4));
+    assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
     assert_eq!(gauge(&c, "A", "exclusions_asked"), 0);
 }
 

@@ -1,4 +1,4 @@
-//! S0-11 to S0-13: the timing, targets and repetition of credit requests.
+//! The timing, targets and repetition of credit requests (S0-11 to S0-13).
 
 use super::*;
 use rgroups_sim::cluster::Consumption;

@@ -1,4 +1,4 @@
-//! S0-17, S0-20, S0-26: TCP connections, and the sender as a receiver of its own multicasts.
+//! TCP connections, and the sender as a receiver of its own multicasts (S0-17, S0-20, S0-26).
 
 use super::*;
 use rgroups_core::plan::ProtocolConfig;

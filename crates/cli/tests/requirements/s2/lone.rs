@@ -17,7 +17,8 @@ use rgroups_core::{
 };
 use std::sync::Arc;
 
-/// Returns a UUID that advertises reference digests. These UUIDs sort by `n`.
+/// Returns the UUID of test member `n`, tagged with the capability flag for reference digests
+/// (digests without member addresses). These UUIDs sort by `n`.
 pub(crate) fn tagged(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }

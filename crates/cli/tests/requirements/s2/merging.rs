@@ -1,5 +1,5 @@
 //! Digests in a merge: each member reports its own entry, each partition submits a full digest, and
-//! the merged view carries a reference digest.
+//! the merged view carries a reference digest (seqnos in view order, without member addresses).
 
 use super::*;
 use rgroups_core::wire::{DigestKind, Encode, RefDigest, View, ViewId, ViewKind};

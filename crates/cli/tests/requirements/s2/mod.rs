@@ -1,4 +1,5 @@
-//! S2: digests. Shared helpers for simulated groups and the messages captured from their network.
+//! Tests of the digest requirements (S2), with shared helpers for simulated groups and the messages
+//! captured from their network.
 
 pub(crate) mod lone;
 mod merging;

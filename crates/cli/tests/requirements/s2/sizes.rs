@@ -18,6 +18,7 @@ crate::tests![
     vector_of_mostly_equal_entries_is_compact => "S2-20";
 ];
 
+/// The approximate number of messages that each forged member has sent.
 const SENT: i64 = 100_000;
 
 fn payload_of(m: &Message) -> StablePayload {
@@ -51,6 +52,7 @@ struct Pair {
 struct Cost {
     report: usize,
     vector: usize,
+    /// Whether the report was complete instead of a delta.
     whole_report: bool,
 }
 

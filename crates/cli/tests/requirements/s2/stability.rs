@@ -1,5 +1,8 @@
 //! STABLE: the view that reports refer to, the digests that members retain, and the resulting
 //! purges and requests.
+//!
+//! Each member sends a report of its seqnos to the coordinator, which responds with the stability
+//! vector: the seqnos that all members have delivered.
 
 use super::lone::{IsolatedMember, tagged, view_of};
 use super::*;

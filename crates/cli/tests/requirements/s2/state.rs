@@ -94,6 +94,6 @@ fn a_state_comes_with_the_names_of_its_members() {
     assert!(!digests.is_empty());
     for digest in digests {
         let named: Vec<_> = digest.entries.iter().map(|(m, _)| m.uuid()).collect();
-        assert_eq!(named, ["A", "B", "C"].map(|n| Some(id(&c, n))), "the members at the cut");
+        assert_eq!(named, ["A", "B", "C"].map(|n| Some(id(&c, n))), "members in the digest");
     }
 }

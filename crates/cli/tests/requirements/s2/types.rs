@@ -1,4 +1,5 @@
-//! Reference digests and full digests are distinct types.
+//! Reference digests (seqnos in view order, without member addresses) and full digests are distinct
+//! types.
 
 use super::lone::{tagged, view_of};
 use rgroups_core::wire::{

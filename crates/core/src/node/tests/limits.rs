@@ -1,4 +1,5 @@
-//! Tests of the edge without a network: its exact limits, and the format of its output.
+//! Tests of a node's packet I/O and connection handling without a network: their exact limits, and
+//! the format of their output.
 
 use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
 use crate::node::frames::Packet;
@@ -45,6 +46,7 @@ fn connected() -> (Links, Out, ConnId) {
     (links, out, conn)
 }
 
+/// Clears the queued driver operations, and returns the number of writes among them.
 fn sent(out: &mut Out) -> usize {
     let n = out.raw.iter().filter(|op| matches!(op, RawOp::Write { .. })).count();
     out.raw.clear();
@@ -132,27 +134,31 @@ fn frame(route: Route, payloads: &[usize]) -> OutFrame {
 #[test]
 fn oversized_datagram_is_dropped() {
     let mut out = Out::default();
-    let mut edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
-    edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[0])), &mut out);
+    let mut datagrams_io = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
+    datagrams_io.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[0])), &mut out);
     let Some(RawOp::Datagram { bytes, .. }) = out.raw.pop_front() else {
         panic!("expected a datagram")
     };
     let largest = MAX_DATAGRAM - bytes.len();
-    edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[largest])), &mut out);
-    edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[largest + 1])), &mut out);
+    datagrams_io.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[largest])), &mut out);
+    datagrams_io.send(
+        Time::ZERO,
+        Packet::Frame(&frame(Route::Multicast, &[largest + 1])),
+        &mut out,
+    );
     assert_eq!((out.raw.len(), out.counters.oversized), (1, 1));
 }
 
 #[test]
 fn packets_are_single_or_list_and_encoded_once() {
     let mut out = Out::default();
-    let mut edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
-    edge.send(
+    let mut datagrams_io = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
+    datagrams_io.send(
         Time::ZERO,
         Packet::Frame(&frame(Route::Peers([at(1), at(2)].into()), &[3, 4])),
         &mut out,
     );
-    edge.send(Time::ZERO, Packet::Frame(&frame(Route::Peer(at(1)), &[3])), &mut out);
+    datagrams_io.send(Time::ZERO, Packet::Frame(&frame(Route::Peer(at(1)), &[3])), &mut out);
     let packets: Vec<(Cast, Bytes)> = out
         .raw
         .into_iter()
@@ -171,9 +177,9 @@ fn packets_are_single_or_list_and_encoded_once() {
 
 #[test]
 fn own_datagrams_are_ignored() {
-    let edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
-    assert!(edge.receive(at(9), Bytes::from_static(b"x")).is_none());
-    let foreign = edge.receive(at(8), Bytes::from_static(b"x"));
+    let datagrams_io = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
+    assert!(datagrams_io.receive(at(9), Bytes::from_static(b"x")).is_none());
+    let foreign = datagrams_io.receive(at(8), Bytes::from_static(b"x"));
     assert!(matches!(foreign, Some(NetEvent::Undecodable { .. })));
 }
 

@@ -42,7 +42,7 @@ impl Protocol for StubTransport {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, events: true, ..Interests::default() };
         let (provides, needs_below, needs_above) = (&[][..], &[][..], &[][..]);
-        Spec { name: "COPPER", id: None, interests, provides, needs_below, needs_above }
+        Spec { name: "STUB_TCP", id: None, interests, provides, needs_below, needs_above }
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -104,23 +104,25 @@ impl Protocol for StubTransport {
 
 /// The owner of one end of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holder {
+pub(crate) enum EndOwner {
     Member(usize),
     /// A non-member. Its events are recorded in [`Net::foreign_events`].
     Foreign,
 }
 
+/// One end of a simulated TCP connection.
 #[derive(Debug)]
 struct End {
-    holder: Holder,
+    owner: EndOwner,
     /// The incarnation of the member that owns this end.
     incarnation: u32,
     conn: ConnId,
     open: bool,
     /// The earliest time of the next arrival at this end, which keeps the stream in order.
-    fifo: Time,
+    next_arrival: Time,
 }
 
+/// Traffic in flight.
 #[derive(Debug)]
 enum Arrival {
     /// An event for a stream, at the given end.
@@ -152,15 +154,22 @@ pub(crate) struct Net {
     /// The minimum and maximum network delay.
     pub(crate) delay: (Duration, Duration),
     incarnations: Vec<u32>,
+    /// The connections, each as [connecting end, accepting end].
     streams: Vec<[End; 2]>,
+    /// The listener to which each connection belongs.
     ports: Vec<Port>,
+    /// The traffic in flight, by arrival time and then by order of sending.
     arrivals: BTreeMap<(Time, u64), Arrival>,
+    /// The socket events that wait for each paused member.
     held: Vec<Vec<RawEvent>>,
+    /// The tie-breaker for the next key of `arrivals`.
     next: u64,
     rng: Rng,
+    /// Creates the layers under test.
     layers: fn() -> Vec<Box<dyn Protocol>>,
 }
 
+/// The events that a [`Probe`] has recorded.
 type Seen = Arc<Mutex<Vec<(Dir, Event)>>>;
 
 impl Net {
@@ -286,7 +295,7 @@ impl Net {
         self.held[i].clear();
         for s in 0..self.streams.len() {
             for e in 0..2 {
-                if self.streams[s][e].holder == Holder::Member(i) && self.streams[s][e].open {
+                if self.streams[s][e].owner == EndOwner::Member(i) && self.streams[s][e].open {
                     self.streams[s][e].open = false;
                     if !silently {
                         self.arrive_at(s, 1 - e, |conn| RawEvent::Closed { conn, reset: true });
@@ -306,7 +315,7 @@ impl Net {
 
     /// Connects a non-member to `to`, and returns the index of the stream.
     pub(crate) fn foreign_connect(&mut self, to: SocketAddr, port: Port) -> usize {
-        self.open(Holder::Foreign, ConnId(0), to, port)
+        self.open(EndOwner::Foreign, ConnId(0), to, port)
     }
 
     /// Writes to a stream as the non-member that opened it.
@@ -315,31 +324,31 @@ impl Net {
         self.arrive_at(stream, 1, |conn| RawEvent::Received { conn, bytes });
     }
 
-    fn open(&mut self, holder: Holder, conn: ConnId, to: SocketAddr, port: Port) -> usize {
+    fn open(&mut self, owner: EndOwner, conn: ConnId, to: SocketAddr, port: Port) -> usize {
         let stream = self.streams.len();
-        let incarnation = match holder {
-            Holder::Member(i) => self.incarnations[i],
-            Holder::Foreign => 0,
+        let incarnation = match owner {
+            EndOwner::Member(i) => self.incarnations[i],
+            EndOwner::Foreign => 0,
         };
-        let near = End { holder, incarnation, conn, open: true, fifo: self.now };
+        let near = End { owner, incarnation, conn, open: true, next_arrival: self.now };
         let far = End {
-            holder: Holder::Foreign,
+            owner: EndOwner::Foreign,
             incarnation: 0,
             conn: ConnId(RawOp::ACCEPTED + stream as u64),
             open: false,
-            fifo: self.now,
+            next_arrival: self.now,
         };
         self.streams.push([near, far]);
         self.ports.push(port);
         if !self.filtered.contains(&to) {
-            let at = self.soon();
-            self.streams[stream][1].fifo = at;
+            let at = self.random_arrival_time();
+            self.streams[stream][1].next_arrival = at;
             self.arrive(at, Arrival::Syn { stream, to, port });
         }
         stream
     }
 
-    fn soon(&mut self) -> Time {
+    fn random_arrival_time(&mut self) -> Time {
         self.now + self.rng.duration(self.delay.0, self.delay.1)
     }
 
@@ -349,8 +358,8 @@ impl Net {
     }
 
     fn arrive_at(&mut self, stream: usize, end: usize, ev: impl FnOnce(ConnId) -> RawEvent) {
-        let at = self.soon().max(self.streams[stream][end].fifo);
-        self.streams[stream][end].fifo = at;
+        let at = self.random_arrival_time().max(self.streams[stream][end].next_arrival);
+        self.streams[stream][end].next_arrival = at;
         let ev = ev(self.streams[stream][end].conn);
         self.arrive(at, Arrival::Stream(stream, end, ev));
     }
@@ -382,7 +391,7 @@ impl Net {
         match op {
             RawOp::Provider(..) => unreachable!("these stacks have no provider"),
             RawOp::Connect { conn, port, to } => {
-                self.open(Holder::Member(i), conn, to, port);
+                self.open(EndOwner::Member(i), conn, to, port);
             }
             RawOp::Write { conn, bytes } => {
                 let Some((s, e)) = self.end(i, conn) else { return };
@@ -399,7 +408,7 @@ impl Net {
                 });
             }
             RawOp::Datagram { to: Cast::To(to), bytes, .. } => {
-                let at = self.soon();
+                let at = self.random_arrival_time();
                 if let Some(n) = (0..self.nodes.len()).find(|n| transport(*n) == to) {
                     self.arrive(at, Arrival::Datagram(n, transport(i), bytes));
                 }
@@ -408,14 +417,16 @@ impl Net {
         }
     }
 
+    /// Returns the (stream, end) indices of the open connection `conn` of member `i`.
     fn end(&self, i: usize, conn: ConnId) -> Option<(usize, usize)> {
         let incarnation = self.incarnations[i];
-        let mine = |e: &End| e.open && e.conn == conn && e.holder == Holder::Member(i);
+        let mine = |e: &End| e.open && e.conn == conn && e.owner == EndOwner::Member(i);
         self.streams.iter().enumerate().rev().find_map(|(s, ends)| {
             (0..2).find(|e| mine(&ends[*e]) && ends[*e].incarnation == incarnation).map(|e| (s, e))
         })
     }
 
+    /// Passes a socket event to member `i`, or queues it if the member is paused.
     fn hand_over(&mut self, i: usize, ev: RawEvent) {
         if self.frozen[i] {
             return self.held[i].push(ev);
@@ -441,8 +452,8 @@ impl Net {
                     return;
                 };
                 let far = &mut self.streams[stream][1];
-                (far.holder, far.incarnation, far.open) =
-                    (Holder::Member(i), self.incarnations[i], true);
+                (far.owner, far.incarnation, far.open) =
+                    (EndOwner::Member(i), self.incarnations[i], true);
                 let (conn, from) = (far.conn, ([127, 0, 0, 1], 40_000 + stream as u16).into());
                 self.arrive_at(stream, 0, |conn| RawEvent::Connected { conn });
                 self.hand_over(i, RawEvent::Accepted { conn, port, from });
@@ -458,12 +469,12 @@ impl Net {
                     return self.reset(stream, end, &ev);
                 }
                 let e = &self.streams[stream][end];
-                match e.holder {
-                    Holder::Foreign => self.foreign_events.push((ConnId(stream as u64), ev)),
-                    Holder::Member(i) if self.incarnations[i] == e.incarnation => {
+                match e.owner {
+                    EndOwner::Foreign => self.foreign_events.push((ConnId(stream as u64), ev)),
+                    EndOwner::Member(i) if self.incarnations[i] == e.incarnation => {
                         self.hand_over(i, ev)
                     }
-                    Holder::Member(_) => {}
+                    EndOwner::Member(_) => {}
                 }
             }
         }
@@ -472,11 +483,11 @@ impl Net {
     /// Handles data for a closed end. The kernel responds with a reset, but only once a process
     /// runs at that address again.
     fn reset(&mut self, stream: usize, end: usize, ev: &RawEvent) {
-        let alive = match self.streams[stream][end].holder {
-            Holder::Member(i) => self.nodes[i].is_some(),
+        let alive = match self.streams[stream][end].owner {
+            EndOwner::Member(i) => self.nodes[i].is_some(),
             // The connection has not been accepted yet.
-            Holder::Foreign if end == 1 => false,
-            Holder::Foreign => true,
+            EndOwner::Foreign if end == 1 => false,
+            EndOwner::Foreign => true,
         };
         if let (RawEvent::Received { .. }, true, true) =
             (ev, alive, self.streams[stream][1 - end].open)
@@ -516,7 +527,7 @@ impl Net {
     /// ends.
     pub(crate) fn streams_between(&self, port: Port, a: usize, b: usize) -> usize {
         let held = |e: &End, i: usize| {
-            e.open && e.holder == Holder::Member(i) && e.incarnation == self.incarnations[i]
+            e.open && e.owner == EndOwner::Member(i) && e.incarnation == self.incarnations[i]
         };
         let pair = |s: &&[End; 2]| {
             (held(&s[0], a) && held(&s[1], b)) || (held(&s[0], b) && held(&s[1], a))
@@ -528,7 +539,7 @@ impl Net {
     /// Returns the number of stream ends that member `i` has open, regardless of the other end.
     pub(crate) fn ends_of(&self, i: usize) -> usize {
         let held = |e: &&End| {
-            e.open && e.holder == Holder::Member(i) && e.incarnation == self.incarnations[i]
+            e.open && e.owner == EndOwner::Member(i) && e.incarnation == self.incarnations[i]
         };
         self.streams.iter().flatten().filter(held).count()
     }

@@ -1,4 +1,4 @@
-//! Tests of members built from the in-process preset, on a hub without delay.
+//! Tests of members built from the in-process preset, on a simulated network without delay.
 
 use crate::node::*;
 use crate::plan::StackPlan;
@@ -11,9 +11,11 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
 
+/// Nodes that exchange datagrams without delay or loss, in virtual time.
 struct Hub {
     nodes: Vec<Node>,
     now: Time,
+    /// The application events of each node.
     events: Vec<Vec<AppEvent>>,
 }
 
@@ -93,10 +95,12 @@ impl Hub {
         self.nodes[i].submit(self.now, Command::Send(send));
     }
 
+    /// Returns the view size at each member.
     fn sizes(&self) -> Vec<usize> {
         self.nodes.iter().map(|n| n.stack().group().members().len()).collect()
     }
 
+    /// Returns the payloads delivered to member `i`, as text.
     fn texts(&self, i: usize) -> Vec<String> {
         let deliveries = self.events[i].iter().filter_map(|e| match e {
             AppEvent::Deliver(MessageBatch::List(d)) => Some(d),

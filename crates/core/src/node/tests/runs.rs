@@ -27,9 +27,11 @@ enum Submit {
 
 struct Cluster {
     nodes: Vec<Node>,
+    /// The datagrams that wait for each member, with their source addresses.
     mailboxes: Vec<VecDeque<(SocketAddr, Bytes)>>,
     now: Time,
     mode: Submit,
+    /// Whether the applications consume their deliveries, which returns credit.
     consuming: bool,
     /// The packet loss rate, in percent.
     loss: u64,
@@ -37,6 +39,7 @@ struct Cluster {
     /// The packets that each member multicast, and the messages that it delivered.
     packets: Vec<Vec<Bytes>>,
     delivered: Vec<Vec<(Uuid, Bytes)>>,
+    /// The number of deliveries that were runs.
     runs: usize,
 }
 
@@ -45,6 +48,7 @@ fn at(i: usize) -> SocketAddr {
 }
 
 impl Cluster {
+    /// Creates a cluster whose members have all joined one view.
     fn formed(mode: Submit, loss: u64) -> Self {
         Self::with(&StackPlan::in_process(), mode, loss)
     }
@@ -92,6 +96,7 @@ impl Cluster {
         }
     }
 
+    /// Advances virtual time by `time`.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -100,6 +105,7 @@ impl Cluster {
         }
     }
 
+    /// Runs one turn at each member. Returns whether any packet or message moved.
     fn turns(&mut self) -> bool {
         let mut busy = false;
         for i in 0..MEMBERS {
@@ -299,8 +305,8 @@ fn ordered_runs_keep_order_and_credit_under_loss() {
             assert!(c.delivered[i] == c.delivered[0], "the order at {i}");
             assert!(c.of(0, i).into_iter().eq(&payloads), "the messages of {i}");
             node.stack().inspect(&mut |layer, name, n| {
-                let kept = ["unconsumed_bytes", "forward_table_size"].contains(&name);
-                assert!(!kept || n == 0, "{layer}.{name} is {n} at {i}");
+                let is_backlog = ["unconsumed_bytes", "forward_table_size"].contains(&name);
+                assert!(!is_backlog || n == 0, "{layer}.{name} is {n} at {i}");
             });
         }
     }
@@ -310,12 +316,12 @@ fn ordered_runs_keep_order_and_credit_under_loss() {
 fn overrun_limits_credit_to_the_socket_buffer() {
     let mut c = Cluster::formed(Submit::InRuns, 0);
     c.nodes[0].submit(c.now, Command::Overrun(900_000));
-    let confined_by = c.nodes[0].stack().local();
+    let overrun_member = c.nodes[0].stack().local();
     let credit = |c: &Cluster| match c.nodes[1]
         .stack()
         .ask(|reply| Query::Credits(Pool::Multicast, reply))
     {
-        Some(all) => all.iter().find(|a| a.peer == confined_by).expect("a member").balance,
+        Some(all) => all.iter().find(|a| a.peer == overrun_member).expect("a member").balance,
         other => panic!("expected credit accounts, got {other:?}"),
     };
     let at_first = credit(&c);

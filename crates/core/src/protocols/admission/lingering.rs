@@ -17,7 +17,7 @@ pub(super) const LINGER: TimerKey = TimerKey(u64::MAX - 2);
 
 /// The maximum time for which a leave waits for accepted messages.
 pub const LONGEST_LINGER: Duration = Duration::from_secs(10);
-/// The maximum time for which it waits without progress.
+/// The maximum time for which a leave waits without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -102,6 +102,8 @@ impl Admission {
         self.refuse_waiting(|_, _| Some(SendRefusal::Closed), cx);
     }
 
+    /// Returns the number of accepted messages that are still queued and the members that block
+    /// them.
     pub(super) fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
         let below = cx.ask_below(|reply| Query::Unsent(reply));
         let Some(first) = self.waiting.values().flatten().next() else { return below };

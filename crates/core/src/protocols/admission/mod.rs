@@ -58,8 +58,11 @@ pub struct Admission {
     waiting: Queues,
     /// The serial number of the next message.
     serial: u64,
+    /// The driver's last report of how many requests it has accepted and submitted.
     backlog: app::Backlog,
+    /// The limit on reliable messages that bypass flow control.
     allowance: Allowance,
+    /// The number of messages in `waiting`.
     count: u64,
     /// The application's operations that have not completed.
     operations: BTreeMap<OpId, Pending>,
@@ -287,7 +290,7 @@ impl Admission {
     }
 
     /// Starts a state transfer. It counts as a pending operation, so this member keeps granting
-    /// credit as overdraft while it waits.
+    /// credit for unconsumed messages (overdraft) while it waits.
     fn fetch_state(&mut self, request: app::FetchState, cx: &mut Cx<'_>) {
         self.operations.insert(request.op, Pending::Below);
         let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
@@ -510,6 +513,7 @@ impl Admission {
         }
     }
 
+    /// Emits `Blocked` once for each queue head that has waited for [`REPORT_AFTER`].
     fn report(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
         let due = |w: &Waiting| !w.reported && w.head_since + REPORT_AFTER <= now;

@@ -18,6 +18,7 @@ pub(super) type Queues = BTreeMap<QueueKey, VecDeque<Waiting>>;
 /// The destination, and whether the messages are out of band.
 pub(super) type QueueKey = (To, bool);
 
+/// The destination of a queue. Messages to all subsets share `Subset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum To {
     All,
@@ -25,12 +26,14 @@ pub(super) enum To {
     Subset,
 }
 
+/// A queued message.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) msg: Message,
     pub(super) bytes: u64,
     /// When the message became the head of its queue. Only from then on does it count as blocked.
     pub(super) head_since: Time,
+    /// Whether a `Blocked` event was emitted for the message.
     pub(super) reported: bool,
 }
 

@@ -1,4 +1,6 @@
 //! Tests of early refusals and of the order of queued messages.
+//!
+//! `tagged(n)` is the UUID of rgroups member `n`, which has index `n - 1` in a cluster.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};

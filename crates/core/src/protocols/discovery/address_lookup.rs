@@ -12,9 +12,12 @@ pub(super) struct AddressLookup {
     wanted: BTreeMap<Uuid, Wanted>,
 }
 
+/// The lookup of one member's address.
 #[derive(Debug)]
 struct Wanted {
+    /// When the next request is sent.
     due: Time,
+    /// The number of requests sent.
     asked: u32,
 }
 

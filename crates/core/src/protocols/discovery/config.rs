@@ -21,7 +21,7 @@ pub enum DiscoveryKind {
     Mping(MpingConfig),
     /// Unicasts to a list of addresses (`TCPPING`).
     TcpPing(TcpPingConfig),
-    /// Multicast on the in-process hub (`SHARED_LOOPBACK_PING`).
+    /// Multicast on the hub, the in-process network (`SHARED_LOOPBACK_PING`).
     InProcess(LocalPingConfig),
 }
 
@@ -251,7 +251,8 @@ impl TcpPingConfig {
 }
 
 attributes! {
-    /// Discovery within one process, by multicast on the hub (JGroups `SHARED_LOOPBACK_PING`).
+    /// Discovery within one process, by multicast on the in-process network (JGroups
+    /// `SHARED_LOOPBACK_PING`).
     pub struct LocalPingConfig for "SHARED_LOOPBACK_PING" {
         /// How long a joining member collects responses, unless a coordinator responds earlier. In
         /// milliseconds, default 1 s.

@@ -1,4 +1,5 @@
-//! Tracks the lookups of a [`DiscoveryProvider`], and the provider that resolves host names.
+//! Tracks the lookups of a [`DiscoveryProvider`], an external source of member addresses. Also
+//! defines the provider that resolves host names.
 
 use crate::stack::net::NetOp;
 use crate::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError, ProviderRequest};
@@ -51,6 +52,7 @@ impl Lookups {
         }
     }
 
+    /// Asks the provider to remove this member's published record.
     pub(super) fn remove(&mut self, owner: ProtId, cx: &mut Cx<'_>) {
         if let Some(record) = self.published.take() {
             cx.net(NetOp::Provider(owner, ProviderRequest::Remove(record)));
@@ -58,6 +60,7 @@ impl Lookups {
     }
 }
 
+/// Returns the record that describes this member to the provider.
 fn record(cx: &Cx<'_>) -> MemberRecord {
     let group = cx.group();
     MemberRecord {

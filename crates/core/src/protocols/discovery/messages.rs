@@ -1,5 +1,6 @@
 //! Builds discovery requests, responses and the coordinator's address updates (JGroups
-//! `PingHeader`, `PingData`).
+//! `PingHeader`, `PingData`). In JGroups' terms, a *client* is still joining and a *server* has
+//! joined.
 
 use super::{Discovery, DiscoveryKind, Recipients, Role};
 use crate::stack::net::{NetOp, without_scope};
@@ -20,7 +21,8 @@ pub(super) fn payload(m: &Message) -> Decoded<Vec<PingData>> {
 }
 
 impl Discovery {
-    /// Sends a discovery request, by multicast or to every candidate address.
+    /// Sends a discovery request, by multicast or to every candidate address. `wanted` restricts it
+    /// to the given members, and `initial` marks the request of a joining member.
     pub(super) fn request(
         &mut self,
         wanted: Option<&[Uuid]>,

@@ -64,8 +64,10 @@ pub struct Discovery {
     id: ProtId,
     /// Present if addresses come from a provider.
     lookups: Option<Lookups>,
+    /// The settings that all discovery protocols share.
     common: Common,
     role: Role,
+    /// The discovery round in progress, while this member is joining.
     search: Option<Search>,
     /// Whether the last search found a coordinator, which also responds to other joiners.
     found_coordinator: bool,
@@ -96,6 +98,7 @@ enum Role {
 /// A joiner's discovery round.
 #[derive(Debug)]
 struct Search {
+    /// The members searched for, or `None` for all.
     wanted: Option<Vec<Uuid>>,
     asked: Recipients,
     found: BTreeMap<Uuid, Found>,
@@ -178,6 +181,7 @@ impl Discovery {
         }
     }
 
+    /// Sends a discovery request and starts collecting responses for `purpose`.
     fn find(&mut self, purpose: Purpose, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         let initial = purpose == Purpose::Join;
         let deadline = cx.now + self.common.join_wait;
@@ -284,6 +288,7 @@ impl Discovery {
         self.note_found(found, source, cx);
     }
 
+    /// Adds a member to the result of the joiner's discovery round, if one is running.
     fn note_found(&mut self, found: Found, source: Source, cx: &mut Cx<'_>) {
         let Some(search) = &mut self.search else { return };
         match source {
@@ -348,6 +353,7 @@ impl Discovery {
         sends_cache && self.role == Role::Server && cx.group().is_coordinator()
     }
 
+    /// Handles a discovery request.
     fn requested(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
         let ours = core::str::from_utf8(&cx.group().cluster).ok();
         if h.cluster.as_deref() != ours {

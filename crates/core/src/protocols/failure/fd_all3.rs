@@ -60,6 +60,7 @@ impl FdAll3 {
         }
     }
 
+    /// Records a sign of life from `m` and clears any suspicion of it.
     fn alive(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let Some(last_seen) = self.last_seen.get_mut(&m) else { return };
         *last_seen = cx.running_time();

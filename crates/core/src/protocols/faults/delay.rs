@@ -24,6 +24,7 @@ attributes! {
 
 const RELEASE: TimerKey = TimerKey(0);
 
+/// A delayed outgoing message or incoming batch.
 #[derive(Debug)]
 enum Held {
     Down(Message),
@@ -34,7 +35,9 @@ enum Held {
 #[derive(Debug)]
 pub struct Delay {
     config: DelayConfig,
+    /// The delayed items, by release time and then by order of arrival.
     held: BTreeMap<(Time, u64), Held>,
+    /// The tie-breaker for the next key of `held`.
     next: u64,
 }
 

@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 pub struct ProtocolNames(Vec<ProtId>);
 
 impl ProtocolNames {
+    /// Returns whether `m` has a header of any of these protocols.
     fn any(&self, m: &Message) -> bool {
         self.0.iter().any(|id| m.headers.get(*id).is_some())
     }
@@ -119,6 +120,7 @@ mod tests {
     use crate::wire::{Body, Header, Message as WireMessage};
     use alloc::boxed::Box;
 
+    /// Returns a multicast with an RSVP header.
     fn marked() -> WireMessage {
         let header = RsvpHeader { kind: RsvpKind::Response, id: 1 };
         WireMessage::multicast(Body::bytes(&b"x"[..]))

@@ -26,7 +26,9 @@ const DOWN: TimerKey = TimerKey(1);
 #[derive(Debug)]
 pub struct Shuffle {
     config: ShuffleConfig,
+    /// The collected incoming messages, one per batch.
     up: Vec<Batch>,
+    /// The collected outgoing messages.
     down: Vec<Message>,
 }
 

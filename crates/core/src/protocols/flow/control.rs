@@ -3,6 +3,8 @@
 //! A wait for credit ends when credit arrives, when the blocking members leave the view, when the
 //! message is withdrawn, or when the stack stops. After one second the application is notified of
 //! the blocking members.
+//!
+//! The *heads* of a queue are its first regular and its first out-of-band message.
 
 use super::credits::Account;
 use super::grants::are_multicasts_held;
@@ -52,9 +54,11 @@ pub struct FlowControl {
     /// Total payload bytes in all queues.
     pub(super) waiting_bytes: u64,
     pub(super) waiting_messages: u64,
+    /// The incarnation number of the most recently opened account.
     epoch: u32,
     /// Whether too many of this member's multicasts are unstable, which pauses the multicast queue.
     pub(super) window_full: bool,
+    /// The last refused message, whose remaining fragments are discarded.
     pub(super) refused: FragmentRefusal,
     /// The exclusion deadlines, if the policy is `exclude`.
     pub(super) slow_receivers: Option<SlowReceivers>,
@@ -334,6 +338,7 @@ impl FlowControl {
         }
     }
 
+    /// Sends queued messages for as long as credit covers the next one.
     fn send_covered(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
         let local = cx.local();
@@ -369,12 +374,14 @@ impl FlowControl {
         self.waiting_messages -= 1;
     }
 
+    /// Returns whether the queues have reached `max_blocked` or `max_blocked_messages`.
     pub(super) fn is_full(&self) -> bool {
         self.waiting_bytes >= self.settings.max_blocked
             || self.waiting_messages >= self.settings.max_blocked_messages
     }
 
-    /// Returns the accounts that a message to `dest` is charged to.
+    /// Returns the accounts that a message to `dest` is charged to. `loops` is whether a multicast
+    /// is also delivered to this member.
     pub(super) fn targets(
         &self,
         dest: Option<Uuid>,
@@ -387,6 +394,7 @@ impl FlowControl {
         one.into_iter().chain(all.map(|(m, a)| (*m, a)))
     }
 
+    /// Returns whether all targets have credit for a message and its queue is not paused.
     fn fits(&self, dest: Option<Uuid>, loops: bool, length: u64, cx: &Cx<'_>) -> bool {
         let paused = self.window_full && dest.is_none();
         let has_credit = |(_, a): (_, &Account)| a.outgoing.balance() >= a.cost(length);
@@ -526,6 +534,7 @@ impl FlowControl {
         }
     }
 
+    /// Arms [`TICK`] for the next credit request, `Blocked` event or exclusion.
     fn rearm(&mut self, cx: &mut Cx<'_>) {
         self.update_exclusion_deadlines(cx);
         let due = |queue: &SendQueue| {

@@ -37,6 +37,7 @@ impl CreditLimits {
 pub(super) struct Account {
     /// The incarnation of the account. Receipts of an earlier one return no credit.
     pub(super) epoch: u32,
+    /// Minimum cost of a message on this account, in bytes: [`COST_FLOOR`] or 0.
     floor: u64,
     /// The send side.
     pub(super) outgoing: Outgoing,
@@ -88,6 +89,7 @@ impl Account {
 /// The send side of an account.
 #[derive(Debug)]
 pub(super) struct Outgoing {
+    /// Unused credit, in bytes.
     balance: u64,
     /// Total cost of all messages sent.
     charged: u64,
@@ -169,13 +171,16 @@ impl Outgoing {
 /// The receive side of an account.
 #[derive(Debug)]
 pub(super) struct Incoming {
+    /// Bytes received and not yet consumed by the application.
     unconsumed: u64,
+    /// Bytes consumed and not yet granted back.
     ungranted: u64,
     /// Bytes granted ahead of consumption and not yet repaid.
     overdraft: u64,
     pending: Option<PendingRequest>,
     /// A lower grant threshold, learned from a request.
     learned_threshold: Option<u64>,
+    /// The limit on the peer's credit after an overrun of the socket buffer.
     share: Option<Share>,
     last_grant: Option<Time>,
     /// Whether the peer has acknowledged this member's grants.
@@ -197,6 +202,7 @@ struct Share {
 /// A credit request that has not been granted in full.
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
+    /// Requested bytes that have not been granted yet.
     remaining: u64,
     /// Whether a part was granted. The remainder is then granted at once.
     partly_granted: bool,
@@ -317,7 +323,8 @@ impl Incoming {
         self.consumed(0, now, limits)
     }
 
-    /// Returns the amount to grant to a confined peer now that data has left the socket buffer.
+    /// Returns the amount to grant to a peer that is limited to a [`Share`], now that data has left
+    /// the socket buffer.
     pub(super) fn refill_share(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
         let wanted = (self.share?.bytes / 2).min(self.threshold(limits));
         (self.grantable() >= wanted).then(|| self.grant(0, now))
@@ -422,6 +429,7 @@ impl Incoming {
         ahead
     }
 
+    /// Records a grant of the grantable bytes plus `ahead` bytes of overdraft, and returns the sum.
     fn grant(&mut self, ahead: u64, now: Time) -> u64 {
         self.last_grant = Some(now);
         let consumed = self.grantable();

@@ -25,7 +25,7 @@ impl FlowControl {
     fn count(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, now, pool) = (batch.src, cx.now, self.pool);
         let Some(account) = self.accounts.get_mut(&src) else { return };
-        let mut absorbed = 0;
+        let mut control_bytes = 0;
         let mut controls = Marks::of(ProtId::MFC);
         controls.add(Marks::of(ProtId::UFC));
         let has_controls = batch.marks().meets(controls);
@@ -35,7 +35,7 @@ impl FlowControl {
                 // In JGroups, UFC charges the credit messages of the MFC above it.
                 let charged = !capabilities::is_rgroups(src) && !m.has(Flags::NO_FC);
                 if charged {
-                    absorbed += length;
+                    control_bytes += length;
                 }
                 continue;
             }
@@ -48,9 +48,9 @@ impl FlowControl {
             let bytes = u32::try_from(cost).unwrap_or(u32::MAX);
             m.receipt = Receipt { pool, epoch: account.epoch, bytes, ..m.receipt };
         }
-        if absorbed > 0 {
-            account.incoming.arrived(absorbed);
-            let grant = account.incoming.consumed(absorbed, now, &self.settings.limits);
+        if control_bytes > 0 {
+            account.incoming.arrived(control_bytes);
+            let grant = account.incoming.consumed(control_bytes, now, &self.settings.limits);
             if self.grant(src, grant, cx) {
                 self.send_queued(self.queue_of(src), cx);
             }

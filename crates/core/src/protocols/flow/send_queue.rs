@@ -36,10 +36,12 @@ pub(super) struct Waiting {
     pub(super) head_since: Time,
     /// Whether the application was notified that the message is blocked.
     pub(super) reported: bool,
+    /// Position in the order of arrival, across both classes.
     arrival: u64,
 }
 
 impl Waiting {
+    /// Returns the cost in bytes that counts towards the overtaking limit.
     fn weight(&self) -> u64 {
         self.length.max(COST_FLOOR)
     }
@@ -70,6 +72,7 @@ pub(super) struct SendQueue {
     oob: Queue,
     /// Total cost of the messages that overtook the current regular head.
     overtaken: u64,
+    /// The number of messages queued so far; the source of `Waiting::arrival`.
     arrivals: u64,
     /// When the queue became blocked; meaningless while it is empty.
     pub(super) blocked_since: Time,

@@ -20,6 +20,7 @@ pub(super) struct SlowReceivers {
     timeout: Duration,
     /// The interval at which an exclusion request is repeated, because the coordinator may be gone.
     retry_interval: Duration,
+    /// When the exclusion of each blocking member is next requested.
     due: BTreeMap<Uuid, Time>,
 }
 
@@ -74,11 +75,13 @@ impl SlowReceivers {
 /// missed.
 pub(super) const REMIND: TimerKey = TimerKey(3);
 
-/// Equals the time for which a request must be pending to prove a lost grant. A request that a
-/// partition delayed is retransmitted afterwards, but the reminder sent with it is not.
+/// The interval between reminders. It equals the time for which a credit request must be pending to
+/// prove a lost grant. A request that a partition delayed is retransmitted afterwards, but the
+/// reminder sent with it is not.
 const REMIND_AGAIN: Duration = Duration::from_secs(1);
 
 impl FlowControl {
+    /// Asks the layers below to remind `overdue` of multicasts that they may have missed.
     pub(super) fn remind(&mut self, overdue: Vec<Uuid>, cx: &mut Cx<'_>) {
         cx.raise(Dir::Down, AckEvent::Unacknowledged(overdue));
         cx.arm(REMIND, cx.now + REMIND_AGAIN);

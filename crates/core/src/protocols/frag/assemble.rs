@@ -46,11 +46,12 @@ pub(super) enum Outcome {
 #[derive(Debug, Default)]
 pub(super) struct Assembler {
     senders: BTreeMap<Uuid, Sender>,
+    /// The last serial assigned. A serial identifies a message locally, until it is consumed.
     next_serial: u32,
     /// Out-of-band messages whose last fragment has arrived, by sender and id. Earlier fragments,
     /// or repeated ones, may still follow.
     ending: BTreeMap<(Uuid, i64), LastFragment>,
-    /// Other members may have installed a merged view that this member has not.
+    /// Whether other members may have installed a merged view that this member has not.
     pub(super) merge_imminent: bool,
 }
 
@@ -82,6 +83,7 @@ impl Route {
         (fixed || capabilities::is_rgroups(src)).then_some(Self { position, sequencer })
     }
 
+    /// Returns whether this position is earlier in the same multicast stream than `other`.
     /// Out-of-band fragments can arrive after later ones.
     fn precedes(&self, other: &Self) -> bool {
         use StreamPosition::Multicast;
@@ -94,8 +96,10 @@ impl Route {
     }
 }
 
+/// The reassembly state for one sender.
 #[derive(Debug, Default)]
 struct Sender {
+    /// The incomplete messages, by id.
     open: BTreeMap<i64, Assembly>,
     /// The ids of the latest unreliable messages, oldest first.
     unreliable: VecDeque<i64>,
@@ -113,10 +117,12 @@ struct Slot {
     held: Vec<Consumed>,
 }
 
+/// A message in reassembly.
 #[derive(Debug)]
 struct Assembly {
     class: Class,
     serial: u32,
+    /// The announced number of fragments.
     total: i32,
     /// The first fragment without its payload. It provides the message's headers, flags and type.
     first: Option<wire::Message>,
@@ -353,11 +359,13 @@ impl Sender {
         }
     }
 
+    /// Removes all slots, and appends their withheld credit to `settled`.
     fn settle_slots(&mut self, settled: &mut Vec<Consumed>) {
         let slots = core::mem::take(&mut self.slots).into_values().flatten();
         slots.flat_map(|t| t.held).for_each(|c| add(settled, c));
     }
 
+    /// Records a new unreliable message, and discards the oldest one at the limit.
     fn track_unreliable(&mut self, id: i64, settled: &mut Vec<Consumed>) {
         self.unreliable.retain(|id| self.open.contains_key(id));
         if self.unreliable.len() >= MAX_UNRELIABLE

@@ -9,7 +9,7 @@
 //! Absorbed fragments count as consumed; otherwise a message larger than the credit could never
 //! arrive. However, while a complete large message is unconsumed, the credit for the fragments
 //! behind it is withheld. A receiver therefore holds at most one large message plus `max_credits`
-//! per sender and class.
+//! per sender and class (multicast or unicast, regular or out-of-band).
 
 mod assemble;
 mod split;
@@ -67,12 +67,14 @@ impl Frag2 {
         }
     }
 
+    /// Removes the fragments from `batch`, and inserts the messages that they complete.
     fn absorb(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, class) = (batch.src, (batch.multicast, batch.oob));
         let own = src == cx.local();
         self.assembler.merge_imminent =
             cx.ask_below(|reply| Query::MergeImminent(cx.now, reply)).unwrap_or(false);
         let mut out = Vec::with_capacity(batch.len());
+        // The flow control credit to return for this batch.
         let mut settled: Vec<Consumed> = Vec::new();
         for mut m in batch.take_all() {
             let Some(header) = m.headers.remove(ProtId::FRAG2) else {
@@ -140,8 +142,8 @@ impl Protocol for Frag2 {
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         // The first fragment carries the headers, and a digest among them grows with the group.
-        let carried = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
-        let frag_size = self.frag_size.min(carried);
+        let size_limit = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
+        let frag_size = self.frag_size.min(size_limit);
         if size::bulk(msg) <= frag_size {
             return Flow::Pass;
         }

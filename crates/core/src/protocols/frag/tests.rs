@@ -19,6 +19,7 @@ fn frag2(size: u64) -> Box<dyn Protocol> {
     Box::new(Frag2::new(Frag2Config { frag_size: ByteSize(size) }))
 }
 
+/// Returns two members with `credit` bytes of flow control credit and the given fragment size.
 fn cluster(credit: u64, frag_size: u64) -> Cluster {
     let max_credits = ByteSize(credit);
     let (mfc, ufc) = (
@@ -307,8 +308,8 @@ fn deliveries_are_the_same_with_and_without_fragmentation() {
             l.sort_by_key(|(m, b)| (*m, b[0], b[1]));
             l
         };
-        let (cut, whole) = (deliveries(seed, 700), deliveries(seed, 10_000));
-        assert!(sorted(cut) == sorted(whole), "seed {seed}");
+        let (fragmented, whole) = (deliveries(seed, 700), deliveries(seed, 10_000));
+        assert!(sorted(fragmented) == sorted(whole), "seed {seed}");
     }
 }
 

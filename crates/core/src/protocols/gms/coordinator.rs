@@ -151,6 +151,9 @@ impl Gms {
         }
     }
 
+    /// Creates the view that follows `base`, multicasts it and responds to its joiners and leavers.
+    /// The view is installed at once, or stays pending until the members have agreed on the
+    /// messages that precede it.
     pub(super) fn announce(&mut self, base: &View, next: &NextView, cx: &mut Cx<'_>) {
         let local = cx.local();
         let number = base.id.id.max(self.highest_id) + 1;
@@ -176,8 +179,8 @@ impl Gms {
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
         }
-        let waits = self.needs_repair(&view, cx);
-        if !waits {
+        let is_pending = self.needs_repair(&view, cx);
+        if !is_pending {
             cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
             self.adopt(Arc::clone(&view), Windows::Follow, local, None, cx);
         }
@@ -188,7 +191,7 @@ impl Gms {
             self.full_view_sent = true;
         }
         for joiner in &next.joiners {
-            if waits {
+            if is_pending {
                 self.deferred_joiners.insert(*joiner);
                 continue;
             }
@@ -203,7 +206,7 @@ impl Gms {
         }
         let others = view.members.iter().copied().filter(|m| *m != local).collect();
         self.collect_acks(view.id, others, cx);
-        if waits {
+        if is_pending {
             self.adopt(view, Windows::Follow, local, None, cx);
         }
     }
@@ -288,14 +291,14 @@ impl Gms {
     /// other means, at the latest through a merge.
     pub(super) fn ack_timer(&mut self, cx: &mut Cx<'_>) {
         let Some(round) = self.acks.as_mut() else { return };
-        let waits =
+        let is_pending =
             self.pending.as_ref().is_some_and(|p| p.is_synchronous() && p.view().id == round.view);
-        if cx.now >= round.give_up_at && !waits {
+        if cx.now >= round.give_up_at && !is_pending {
             return self.end_round(cx);
         }
         round.resend_after = (round.resend_after * 2).min(self.config.view_ack_collection_timeout);
         let again_at = cx.now + round.resend_after;
-        cx.arm(ACKS, if waits { again_at } else { again_at.min(round.give_up_at) });
+        cx.arm(ACKS, if is_pending { again_at } else { again_at.min(round.give_up_at) });
         for times in round.missing.values_mut() {
             *times += 1;
         }

@@ -42,10 +42,12 @@ pub(super) struct Held {
     bytes: u64,
 }
 
+/// The held messages of one sender.
 #[derive(Debug)]
 struct SenderQueue {
     batches: Vec<Batch>,
     bytes: u64,
+    /// When the first message was held.
     since: Time,
 }
 
@@ -59,7 +61,7 @@ impl Held {
     pub(super) fn hold(&mut self, mut batch: Batch, now: Time) -> usize {
         let offered = batch.len();
         let limits = self.limits;
-        let known = self.senders.get(&batch.src).map_or(0, |w| w.bytes);
+        let known = self.senders.get(&batch.src).map_or(0, |queue| queue.bytes);
         let (mut own, mut total) = (known, self.bytes);
         batch.retain(|m| {
             let cost = cost(m);
@@ -74,9 +76,9 @@ impl Held {
         if kept > 0 {
             self.bytes = total;
             let fresh = SenderQueue { batches: Vec::new(), bytes: 0, since: now };
-            let w = self.senders.entry(batch.src).or_insert(fresh);
-            w.bytes = own;
-            w.batches.push(batch);
+            let queue = self.senders.entry(batch.src).or_insert(fresh);
+            queue.bytes = own;
+            queue.batches.push(batch);
         }
         offered - kept
     }
@@ -84,7 +86,7 @@ impl Held {
     /// Returns how many more bytes from `from` can be held, given that `coming` bytes from that
     /// sender and `coming_in_all` bytes from all senders are already on their way up.
     pub(super) fn capacity(&self, from: Uuid, coming: u64, coming_in_all: u64) -> u64 {
-        let own = self.senders.get(&from).map_or(0, |w| w.bytes);
+        let own = self.senders.get(&from).map_or(0, |queue| queue.bytes);
         let left =
             |limit: u64, used: u64, more: u64| limit.saturating_sub(used.saturating_add(more));
         let total_left = left(self.limits.total, self.bytes, coming_in_all);
@@ -100,9 +102,9 @@ impl Held {
     pub(super) fn release(&mut self, view: &View) -> Vec<Batch> {
         let mut out = Vec::new();
         for m in view.members.iter() {
-            if let Some(w) = self.senders.remove(m) {
-                self.bytes -= w.bytes;
-                out.extend(w.batches);
+            if let Some(queue) = self.senders.remove(m) {
+                self.bytes -= queue.bytes;
+                out.extend(queue.batches);
             }
         }
         out
@@ -110,20 +112,20 @@ impl Held {
 
     /// Drops the messages from `from` and returns their number.
     pub(super) fn forget(&mut self, from: Uuid) -> usize {
-        let Some(w) = self.senders.remove(&from) else { return 0 };
-        self.bytes -= w.bytes;
-        w.batches.iter().map(Batch::len).sum()
+        let Some(queue) = self.senders.remove(&from) else { return 0 };
+        self.bytes -= queue.bytes;
+        queue.batches.iter().map(Batch::len).sum()
     }
 
     /// Drops the messages of senders whose timeout has expired and returns their number.
     pub(super) fn expire(&mut self, now: Time) -> usize {
         let mut dropped = 0;
         let mut freed = 0;
-        self.senders.retain(|_, w| {
-            let keep = now.since(w.since) < HOLD_TIMEOUT;
+        self.senders.retain(|_, queue| {
+            let keep = now.since(queue.since) < HOLD_TIMEOUT;
             if !keep {
-                dropped += w.batches.iter().map(Batch::len).sum::<usize>();
-                freed += w.bytes;
+                dropped += queue.batches.iter().map(Batch::len).sum::<usize>();
+                freed += queue.bytes;
             }
             keep
         });
@@ -133,7 +135,7 @@ impl Held {
 
     /// Returns when [`Held::expire`] is next due.
     pub(super) fn expires_at(&self) -> Option<Time> {
-        self.senders.values().map(|w| w.since + HOLD_TIMEOUT).min()
+        self.senders.values().map(|queue| queue.since + HOLD_TIMEOUT).min()
     }
 
     /// Returns the number of held bytes.

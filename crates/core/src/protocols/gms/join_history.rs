@@ -39,6 +39,7 @@ pub(super) struct JoinHistory {
 /// The latest discovery report about a member.
 #[derive(Debug)]
 struct Report {
+    /// Whether the member has already joined a group.
     server: bool,
     coordinator: bool,
     physical: Option<SocketAddr>,

@@ -67,6 +67,7 @@ impl Gms {
         cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None });
     }
 
+    /// Waits for `all_clients_retry_timeout` before discovery is repeated.
     fn pause(&mut self, cx: &mut Cx<'_>) {
         let until = cx.now + self.config.all_clients_retry_timeout;
         self.enter(Role::Pausing, cx);

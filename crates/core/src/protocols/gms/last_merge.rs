@@ -1,9 +1,9 @@
 //! Keeps the last accepted merged view for members that missed it.
 //!
-//! Only a merged view specifies where the windows of members from other partitions start. A member
-//! that missed it and accepted the next view as a regular one would wait forever for messages that
-//! were sent during the partition and may have been purged since. The merged view is therefore sent
-//! first to any member that needs a later view.
+//! Only a merged view specifies at which seqno the receive windows for members from other
+//! partitions start. A member that missed it and accepted the next view as a regular one would wait
+//! forever for messages that were sent during the partition and may have been purged since. The
+//! merged view is therefore sent first to any member that needs a later view.
 
 use super::{Gms, payload};
 use crate::wire::Flags;

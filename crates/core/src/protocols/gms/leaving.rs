@@ -22,7 +22,8 @@ const MAX_TIMEOUTS: u32 = 5;
 /// A leave in progress.
 #[derive(Debug)]
 pub(super) struct Leave {
-    step: LeavePhase,
+    phase: LeavePhase,
+    /// When the current phase times out.
     give_up_at: Time,
     /// Progress postpones `give_up_at` no further than this.
     deadline: Time,
@@ -30,16 +31,17 @@ pub(super) struct Leave {
     notified: BTreeSet<Uuid>,
 }
 
+/// The progress of a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeavePhase {
     /// The last view that this member announced is still being acknowledged.
     FinishingView,
-    /// The request was sent to `target`. It is retransmitted at `again_at`, to `fanout` members
+    /// The request was sent to `target`. It is retransmitted at `retransmit_at`, to `fanout` members
     /// that are not known to be departing.
-    Requested { target: Uuid, again_at: Time, fanout: usize },
+    Requested { target: Uuid, retransmit_at: Time, fanout: usize },
     /// The leave is confirmed. Unacknowledged responses to other leavers are retransmitted at
-    /// `again_at`.
-    Responding { again_at: Time },
+    /// `retransmit_at`.
+    Responding { retransmit_at: Time },
 }
 
 impl Gms {
@@ -64,12 +66,12 @@ impl Gms {
     }
 
     fn start_leaving(&mut self, cx: &mut Cx<'_>) {
-        let step = LeavePhase::FinishingView;
+        let phase = LeavePhase::FinishingView;
         let give_up_at = cx.now + self.config.leave_timeout;
         cx.disarm(super::JOIN);
         let deadline = cx.now + self.config.leave_timeout * MAX_TIMEOUTS;
         self.enter(
-            Role::Leaving(Leave { step, give_up_at, deadline, notified: BTreeSet::new() }),
+            Role::Leaving(Leave { phase, give_up_at, deadline, notified: BTreeSet::new() }),
             cx,
         );
         self.arm_leave_timer(cx);
@@ -77,11 +79,10 @@ impl Gms {
 
     fn arm_leave_timer(&self, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &self.role else { return };
-        let at = match leave.step {
+        let at = match leave.phase {
             LeavePhase::FinishingView => leave.give_up_at,
-            LeavePhase::Requested { again_at, .. } | LeavePhase::Responding { again_at } => {
-                again_at.min(leave.give_up_at)
-            }
+            LeavePhase::Requested { retransmit_at, .. }
+            | LeavePhase::Responding { retransmit_at } => retransmit_at.min(leave.give_up_at),
         };
         cx.arm(LEAVE, at);
     }
@@ -94,7 +95,7 @@ impl Gms {
     /// Sends the leave request, with a full timeout, if it was waiting for the last view to be
     /// acknowledged.
     pub(super) fn request_leave_now(&mut self, cx: &mut Cx<'_>) {
-        if matches!(self.role, Role::Leaving(Leave { step: LeavePhase::FinishingView, .. })) {
+        if matches!(self.role, Role::Leaving(Leave { phase: LeavePhase::FinishingView, .. })) {
             self.ask_successor(cx);
         }
     }
@@ -113,9 +114,9 @@ impl Gms {
 
     /// Sends the leave request to `target`, which has a full `leave_timeout` to respond.
     fn request_leave(&mut self, target: Uuid, cx: &mut Cx<'_>) {
-        let again_at = cx.now + self.config.leave_retry_interval;
+        let retransmit_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
-        leave.step = LeavePhase::Requested { target, again_at, fanout: 2 };
+        leave.phase = LeavePhase::Requested { target, retransmit_at, fanout: 2 };
         leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         leave.notified.insert(target);
         send_request(target, payload::leave_request, cx);
@@ -125,7 +126,7 @@ impl Gms {
     /// Redirects the leave request if a new view, suspicion or leave has changed the successor.
     pub(super) fn retarget_leave(&mut self, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &self.role else { return };
-        match leave.step {
+        match leave.phase {
             LeavePhase::Requested { target, .. } if self.view.is_some() => {
                 if self.successor(cx.local()) != Some(target) {
                     self.ask_successor(cx);
@@ -142,11 +143,11 @@ impl Gms {
     pub(super) fn on_concurrent_leave(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Role::Leaving(leave) = &mut self.role else { return };
-        let step = leave.step;
+        let phase = leave.phase;
         if leave.notified.insert(leaver) {
             send_request(leaver, payload::leave_request, cx);
         }
-        if !matches!(step, LeavePhase::Requested { .. }) && self.successor(local).is_none() {
+        if !matches!(phase, LeavePhase::Requested { .. }) && self.successor(local).is_none() {
             self.respond_to_all_leavers(cx);
         }
         self.retarget_leave(cx);
@@ -170,13 +171,13 @@ impl Gms {
     /// half of `leave_timeout`.
     pub(super) fn confirm_leave(&mut self, by: Uuid, cx: &mut Cx<'_>) {
         let Role::Leaving(leave) = &mut self.role else { return };
-        if matches!(leave.step, LeavePhase::Responding { .. }) {
+        if matches!(leave.phase, LeavePhase::Responding { .. }) {
             acknowledge(by, cx);
         } else {
             leave.notified.insert(by);
             leave.notified.iter().for_each(|m| acknowledge(*m, cx));
-            leave.step =
-                LeavePhase::Responding { again_at: cx.now + self.config.leave_retry_interval };
+            leave.phase =
+                LeavePhase::Responding { retransmit_at: cx.now + self.config.leave_retry_interval };
             leave.give_up_at = cx.now + self.config.leave_timeout / 2;
             self.arm_leave_timer(cx);
         }
@@ -184,7 +185,7 @@ impl Gms {
     }
 
     fn finish_if_acknowledged(&mut self, cx: &mut Cx<'_>) {
-        let Role::Leaving(Leave { step: LeavePhase::Responding { .. }, give_up_at, .. }) =
+        let Role::Leaving(Leave { phase: LeavePhase::Responding { .. }, give_up_at, .. }) =
             self.role
         else {
             return;
@@ -198,7 +199,7 @@ impl Gms {
     /// member.
     pub(super) fn report_queued(&self, leaver: Uuid, cx: &mut Cx<'_>) {
         let finishing =
-            matches!(self.role, Role::Leaving(Leave { step: LeavePhase::FinishingView, .. }));
+            matches!(self.role, Role::Leaving(Leave { phase: LeavePhase::FinishingView, .. }));
         if capabilities::is_rgroups(leaver) && (finishing || self.is_acting_coordinator(cx.local()))
         {
             cx.send_down(LeaveNotice::Queued.to(leaver));
@@ -218,7 +219,7 @@ impl Gms {
     }
 
     fn extend_leave_timeout(&mut self, cx: &Cx<'_>) {
-        if let Role::Leaving(leave @ Leave { step: LeavePhase::Requested { .. }, .. }) =
+        if let Role::Leaving(leave @ Leave { phase: LeavePhase::Requested { .. }, .. }) =
             &mut self.role
         {
             leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
@@ -250,19 +251,22 @@ impl Gms {
     /// Retransmits the request or, at the timeout, leaves without confirmation. Failure detection
     /// then notifies the other members.
     pub(super) fn leave_timer(&mut self, cx: &mut Cx<'_>) {
-        let again_at = cx.now + self.config.leave_retry_interval;
+        let retransmit_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
-        match leave.step {
+        match leave.phase {
             LeavePhase::FinishingView => self.request_leave_now(cx),
             LeavePhase::Requested { .. } if cx.now >= leave.give_up_at => self.finish(false, cx),
             LeavePhase::Requested { target, fanout, .. } => {
-                leave.step =
-                    LeavePhase::Requested { target, again_at, fanout: fanout.saturating_mul(2) };
+                leave.phase = LeavePhase::Requested {
+                    target,
+                    retransmit_at,
+                    fanout: fanout.saturating_mul(2),
+                };
                 self.resend_leave(target, fanout, cx);
                 self.arm_leave_timer(cx);
             }
             LeavePhase::Responding { .. } => {
-                leave.step = LeavePhase::Responding { again_at };
+                leave.phase = LeavePhase::Responding { retransmit_at };
                 for m in self.leave_responses.waiting(cx.now) {
                     cx.send_down(payload::leave_response(m));
                 }
@@ -290,8 +294,9 @@ impl Gms {
     }
 }
 
-/// Sends this member's leave request to `to`, built by `plain` unless it has earlier leaves to report.
-/// This member may be the only one that knows of those, and PRIMARY would count them as crashes.
+/// Sends this member's leave request to `to`. If other members have resigned (announced their leave
+/// to PRIMARY), the request lists them; otherwise `plain` builds it. This member may be the only
+/// one that knows of those leaves, and PRIMARY would count them as crashes.
 fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
     let request = match cx.ask_above(|reply| Query::DepartedVoters(reply)) {
         Some(resigned) if !resigned.is_empty() && capabilities::votes(to) => {

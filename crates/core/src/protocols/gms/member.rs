@@ -20,7 +20,7 @@ use core::time::Duration;
 /// Minimum interval between requests for the full view. A burst of deltas indicates only one gap.
 const VIEW_REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How the multicast windows are updated when a view is installed.
+/// How the multicast receive windows (one per sender) are updated when a view is installed.
 #[derive(Debug)]
 pub(super) enum Windows {
     /// Windows are created and removed to match the membership.

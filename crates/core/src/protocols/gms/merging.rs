@@ -1,6 +1,7 @@
-//! The merge leader: requests the view and digest of each partition from its representative,
-//! combines the responses into one view, and sends that view back. Each representative installs it
-//! in its own partition ([`super::subgroup`]), because only those members accept its multicasts.
+//! The merge leader: requests the view and digest of each partition from its representative
+//! (normally its coordinator), combines the responses into one view, and sends that view back. Each
+//! representative installs it in its own partition ([`super::subgroup`]), because only those
+//! members accept its multicasts.
 //!
 //! A partition that does not respond is left out and merged in a later round. Every participant has
 //! its own timeout, so a leader that crashes blocks no other member.
@@ -22,7 +23,7 @@ use alloc::vec::Vec;
 pub(super) struct Merging {
     pub(super) id: MergeId,
     pub(super) leader: Uuid,
-    /// The contribution of the local partition.
+    /// The state of the local partition's contribution: its view and digest.
     pub(super) contribution: Contribution,
     /// The leader's state, if this member leads the merge.
     pub(super) lead: Option<MergeLeader>,
@@ -37,6 +38,7 @@ pub(super) struct MergeLeader {
     responses: BTreeMap<Uuid, (View, Digest)>,
     /// The representatives that were sent a request. Excludes the leader.
     asked: Vec<Uuid>,
+    /// The deadline for the responses.
     until: Time,
 }
 
@@ -95,6 +97,7 @@ impl Gms {
         true
     }
 
+    /// Starts a merge of `partitions` with this member as the leader.
     fn lead(&mut self, partitions: &[Partition], cx: &mut Cx<'_>) {
         let local = cx.local();
         self.merge_counter = self.merge_counter.wrapping_add(1);

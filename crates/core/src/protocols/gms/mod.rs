@@ -145,12 +145,19 @@ enum Role {
     Left,
 }
 
+/// Ends the current step of a join.
 const JOIN: TimerKey = TimerKey(0);
+/// Retransmits an unacknowledged view.
 const ACKS: TimerKey = TimerKey(1);
+/// Retransmits or times out a leave.
 const LEAVE: TimerKey = TimerKey(2);
+/// Ends the wait for further requests (`max_bundling_time`).
 const BUNDLE: TimerKey = TimerKey(3);
+/// Fires at the next timeout of a merge.
 const MERGE: TimerKey = TimerKey(4);
+/// Expires held unicasts.
 const HELD: TimerKey = TimerKey(5);
+/// Requests a missed view.
 const VIEW_RECOVERY: TimerKey = TimerKey(6);
 
 /// The GMS protocol. See the module documentation.
@@ -163,11 +170,13 @@ pub struct Gms {
     /// A newer view that is accepted but waits for tail repair.
     pending: Option<Pending>,
     join: JoinHistory,
+    /// Joins, leaves and suspicions queued for the next view.
     requests: Requests,
     leave_responses: LeaveResponses,
     /// The last accepted merged view, kept for members that missed it.
     last_merge: Option<LastMerge>,
-    stream: stream::Stream,
+    /// Tracks which of the coordinator's multicasts a view has overtaken.
+    stream: stream::OvertakeTracker,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
     /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
@@ -183,6 +192,7 @@ pub struct Gms {
     blockers: BTreeSet<Uuid>,
     /// The number of acknowledgements of earlier views that are outstanding from each member.
     acks_owed: BTreeMap<Uuid, u32>,
+    /// The merge in which this member currently participates.
     merging: Option<Merging>,
     merge_counter: i32,
     /// The latest time at which a merge that this member contributed to can complete.
@@ -190,6 +200,7 @@ pub struct Gms {
     /// The number of merges that this member has contributed to since it last installed a merged
     /// view.
     contributions: u64,
+    /// Unicasts from senders that are not in the view yet.
     held: Held,
     /// Members that a view excluded and no later one contains.
     excluded: BTreeSet<Uuid>,
@@ -246,7 +257,7 @@ impl Gms {
             requests: Requests::default(),
             leave_responses: LeaveResponses::default(),
             last_merge: None,
-            stream: stream::Stream::default(),
+            stream: stream::OvertakeTracker::default(),
             acks: None,
             acks_owed: BTreeMap::new(),
             merging: None,
@@ -346,10 +357,10 @@ impl Gms {
         }
         let may_merge_back = cx.now < self.merge_expected_until
             || self.pending_merge().is_some_and(|v| v.contains(src));
-        let old_epoch = self.excluded.contains(&src) && !may_merge_back;
+        let sender_excluded = self.excluded.contains(&src) && !may_merge_back;
         let refused = match self.role {
             Role::Idle | Role::Left => true,
-            _ => old_epoch,
+            _ => sender_excluded,
         };
         // Messages held during a merge that failed are dropped too. Otherwise a later merge would
         // pass them up, followed by a gap.
@@ -535,7 +546,8 @@ impl Protocol for Gms {
                 self.counters.held_dropped += self.held.expire(cx.now) as u64;
                 self.schedule_expiry(cx);
             }
-            // BUNDLE only triggers a turn, and `end_turn` processes the requests.
+            // BUNDLE only triggers an event-loop iteration, after which `end_turn` processes the
+            // requests.
             _ => {}
         }
     }

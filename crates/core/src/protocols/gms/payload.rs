@@ -247,6 +247,7 @@ pub(super) enum Announced {
 /// The difference between two views.
 pub(super) struct ViewDelta {
     id: ViewId,
+    /// The view that the delta applies to.
     reference: ViewId,
     left: Vec<Uuid>,
     joined: Vec<Uuid>,

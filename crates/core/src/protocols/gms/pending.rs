@@ -24,11 +24,14 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) struct Pending {
     view: Arc<View>,
+    /// How the multicast receive windows are updated when the view is installed.
     windows: Windows,
+    /// The member that is sent VIEW_ACK once the view is installed.
     ack_to: Option<Uuid>,
     /// Members that have announced this view or one that it replaced. Their subsequent multicasts
     /// belong to the new view.
     announcers: BTreeSet<Uuid>,
+    /// The messages deferred until the view is installed.
     waiting: Vec<Batch>,
     /// Whether the members that enter the view first agree on all preceding messages.
     synchronous: bool,

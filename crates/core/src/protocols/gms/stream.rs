@@ -8,13 +8,14 @@ use crate::{Uuid, ViewId};
 
 /// Tracks whether a view has overtaken the coordinator's multicasts.
 #[derive(Debug, Default)]
-pub(super) struct Stream {
+pub(super) struct OvertakeTracker {
     /// The last view whose announcement was delivered as a reliable multicast, with the sender and
     /// sequence number of that multicast.
     announced: Option<(ViewId, Uuid, i64)>,
     lag: Lag,
 }
 
+/// Whether the coordinator's multicast stream lags behind an accepted view.
 #[derive(Debug, Default)]
 enum Lag {
     /// No view has overtaken its announcement.
@@ -26,7 +27,7 @@ enum Lag {
     CaughtUp { src: Uuid, seqno: i64 },
 }
 
-impl Stream {
+impl OvertakeTracker {
     /// Records that multicast `seqno` of `src` announces `view`.
     pub(super) fn on_announcement(&mut self, view: ViewId, src: Uuid, seqno: i64) {
         self.announced = Some((view, src, seqno));
@@ -35,8 +36,9 @@ impl Stream {
         }
     }
 
-    /// Records that this member has accepted `view`, which removes members. If it `replaces` a pending
-    /// view, it also overtakes the multicasts that were set aside for that one.
+    /// Records that this member has accepted `view`, which removes members. If it `replaces` a
+    /// pending view (accepted but not installed), it also overtakes the multicasts that were
+    /// deferred for that one.
     pub(super) fn on_removal(&mut self, view: ViewId, replaces: bool) {
         match self.announced.filter(|(id, ..)| *id == view) {
             None => self.lag = Lag::Behind(view.id),
@@ -63,7 +65,7 @@ mod tests {
     #[test]
     fn only_multicasts_before_a_late_announcement_are_overtaken() {
         let view = |number| ViewId { id: number, creator: id(1) };
-        let mut stream = Stream::default();
+        let mut stream = OvertakeTracker::default();
         stream.on_announcement(view(2), id(1), 5);
         stream.on_removal(view(2), false);
         assert!(!stream.is_overtaken(id(1), 6));

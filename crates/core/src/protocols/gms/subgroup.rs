@@ -1,5 +1,6 @@
-//! The partition's side of a merge. The representative collects the digest of its members, submits
-//! it to the leader and installs the merged view. The other members reply with their own digest
+//! The partition's side of a merge. Its representative (normally its coordinator) collects the
+//! digest of its members, submits the view and digest to the merge leader as the partition's
+//! *contribution*, and installs the merged view. The other members reply with their own digest
 //! entry.
 
 use super::member::Windows;
@@ -190,9 +191,9 @@ impl Gms {
         self.counters.merges_installed += 1;
         cx.trace(|| Trace::Merge { step: "installed" });
         let announcement = payload::merge_view_multicast(&view, &digest);
-        let waits = self.needs_repair(&view, cx);
+        let needs_tail_repair = self.needs_repair(&view, cx);
         let windows = Windows::Merge(digest);
-        let windows = if waits {
+        let windows = if needs_tail_repair {
             Some(windows)
         } else {
             cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
@@ -213,6 +214,7 @@ impl Gms {
     }
 }
 
+/// Returns this member's own digest entry: its highest delivered and received seqnos.
 fn own_entry(cx: &Cx<'_>) -> Option<SeqnoPair> {
     let local = cx.local();
     let entry = match cx.ask_below(|reply| Query::DigestOf(local, reply)) {

@@ -24,8 +24,9 @@ fn succeeds(announced: &Announced, ours: &View) -> bool {
 }
 
 impl Gms {
-    /// Returns whether `announced` is a successor's view that replaces the pending view with the
-    /// same number. Members that wait for the successor's view will never install the other one.
+    /// Returns whether `announced` is a successor's view that replaces the pending view (accepted
+    /// but not installed) with the same number. Members that wait for the successor's view will
+    /// never install the other one.
     pub(super) fn replaces_pending(&self, announced: &Announced) -> bool {
         let id = announced.id();
         let Some(waiting) = self.pending.as_ref().map(|p| p.view()) else { return false };

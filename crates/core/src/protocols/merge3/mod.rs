@@ -59,10 +59,15 @@ attributes! {
     }
 }
 
+/// Sends the periodic announcement.
 const ANNOUNCE: TimerKey = TimerKey(0);
+/// Runs the periodic comparison of view ids.
 const CHECK: TimerKey = TimerKey(1);
+/// Runs an extra comparison after a differing view id was received.
 const EARLY: TimerKey = TimerKey(2);
+/// Ends the wait for requested views.
 const REPORTS: TimerKey = TimerKey(3);
+/// Probes lost members.
 const PROBE: TimerKey = TimerKey(4);
 
 /// Minimum interval between announcements sent in reply to a differing view.
@@ -101,6 +106,7 @@ pub struct Merge3 {
     /// The installed view.
     view: Option<Arc<View>>,
     probe: LostMemberProbe,
+    /// The number of announcements sent.
     announced: u64,
     received: u64,
     merges: u64,
@@ -382,6 +388,7 @@ fn message(dest: Option<Address>, header: Merge3Header, body: Body) -> Message {
     m.with_header(ProtId::MERGE3, Header::Merge3(header.into())).into()
 }
 
+/// Returns the INFO header that announces this member's view id, name and address.
 fn own_info(cx: &Cx<'_>) -> Merge3Header {
     let g = cx.group();
     Merge3Header::Info {

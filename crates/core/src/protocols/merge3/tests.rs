@@ -13,6 +13,7 @@ fn member(config: Merge3Config) -> TestStack {
     s
 }
 
+/// Returns an INFO message, which announces the id of view `v`.
 fn info(v: &View) -> wire::Message {
     let header = Merge3Header::Info {
         view: Some(v.id.to_wire()),

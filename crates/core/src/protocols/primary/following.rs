@@ -1,8 +1,10 @@
-//! The follower role: replies to the leader's heartbeats and holds a lease on the view.
+//! The follower role in PRIMARY: replies to the heartbeats of the leader (the view's first voting
+//! member) and holds a lease, a period during which it may consider the view primary.
 //!
-//! When the leader starts round *k*, it has received this member's reply to an earlier round. If
-//! enough members then reply to round *k*, they were still in this view at some time after that
-//! earlier reply. The follower's lease therefore starts at the time of that reply.
+//! Each heartbeat starts a numbered round. When the leader starts round *k*, it has received this
+//! member's reply to an earlier round. If enough members then reply to round *k*, the round is
+//! *confirmed*: they were still in this view at some time after that earlier reply. The follower's
+//! lease therefore starts at the time of that reply.
 
 use super::Primary;
 use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
@@ -17,21 +19,24 @@ const ROUNDS: usize = 16;
 #[derive(Debug)]
 pub(super) struct Following {
     pub(super) leader: Uuid,
+    /// The view being voted on, with its voters and lease duration.
     epoch: Epoch,
+    /// The latest round received.
     newest: u32,
     /// When this member first replied to each round.
     replied: VecDeque<(u32, Time)>,
     /// For each round, the time at which the lease starts if that round is confirmed.
-    evidence: VecDeque<(u32, Time)>,
+    lease_starts: VecDeque<(u32, Time)>,
 }
 
 impl Following {
     pub(super) fn new(leader: Uuid, epoch: Epoch) -> Self {
-        let (replied, evidence) = (VecDeque::new(), VecDeque::new());
-        Self { leader, epoch, newest: 0, replied, evidence }
+        let (replied, lease_starts) = (VecDeque::new(), VecDeque::new());
+        Self { leader, epoch, newest: 0, replied, lease_starts }
     }
 }
 
+/// Appends the time for `round`, keeping only the last `ROUNDS` entries.
 fn remember(list: &mut VecDeque<(u32, Time)>, round: u32, at: Time) {
     list.push_back((round, at));
     if list.len() > ROUNDS {
@@ -44,6 +49,8 @@ fn time_of(list: &VecDeque<(u32, Time)>, round: u32) -> Option<Time> {
 }
 
 impl Primary {
+    /// Advances to the leader's stage of the agreement, replies, and extends the lease if a round
+    /// is confirmed.
     pub(super) fn receive_heartbeat(
         &mut self,
         src: Uuid,
@@ -63,9 +70,9 @@ impl Primary {
         f.epoch.lease = heartbeat.lease;
         remember(&mut f.replied, heartbeat.round, cx.now);
         if let Some(at) = time_of(&f.replied, heartbeat.heard) {
-            remember(&mut f.evidence, heartbeat.round, at);
+            remember(&mut f.lease_starts, heartbeat.round, at);
         }
-        let trusted_from = time_of(&f.evidence, heartbeat.confirmed);
+        let lease_start = time_of(&f.lease_starts, heartbeat.confirmed);
         let epoch = f.epoch.clone();
         match (heartbeat.stage, heartbeat.past) {
             (AgreementStage::Agreed, Some(past)) if self.stage < AgreementStage::Agreed => {
@@ -90,7 +97,7 @@ impl Primary {
         let (stage, rules) = (self.stage, self.rules());
         let reply = Reply { round: heartbeat.round, stage, rules, record };
         cx.send_down(PrimaryPayload { view, content: Content::Reply(reply) }.message(src));
-        if let Some(from) = trusted_from {
+        if let Some(from) = lease_start {
             self.trust_until(from + heartbeat.lease, cx);
         }
         self.publish(cx);

@@ -1,12 +1,14 @@
-//! The leader role: collects the members' records, decides whether the view may be primary, obtains
-//! the agreement of all members, waits until the leases on earlier views have expired, and then
-//! keeps renewing the members' leases.
+//! The leader role in PRIMARY, held by the view's first voting member. The leader collects the
+//! members' records (their voting histories), decides whether the view is eligible to become
+//! primary, obtains the agreement of all members, waits until the leases on earlier views have
+//! expired, and then keeps renewing the members' leases. A lease is the period during which a
+//! member may consider its view primary.
 //!
 //! Every step uses the same heartbeat and reply messages. Both are repeated indefinitely, so
 //! neither needs to be reliable.
 
 use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
-use super::record::{Epoch, Past, Record, remaining};
+use super::record::{CombinedHistory, Epoch, VotingRecord, remaining};
 use super::{HEARTBEAT, Primary};
 use crate::{AppEvent, Cx, Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,9 +26,10 @@ const EAGER_HEARTBEATS: u8 = 3;
 enum LeaderPhase {
     /// Collecting the members' records.
     Asking,
-    /// The view may not be primary. Some members may not know yet.
+    /// The view is not eligible to become primary. Some followers have possibly not learned this
+    /// yet.
     Refused,
-    /// The view may be primary. Not all members have agreed yet.
+    /// The view is eligible to become primary. Not all members have agreed yet.
     Agreeing,
     /// All members have agreed. Until `until`, a member outside the view may hold a lease on an
     /// earlier one.
@@ -46,9 +49,11 @@ impl LeaderPhase {
     }
 }
 
+/// One heartbeat to all followers, and the replies to it.
 #[derive(Debug)]
 struct Round {
     number: u32,
+    /// When the heartbeat was sent.
     at: Time,
     replied: BTreeSet<Uuid>,
 }
@@ -56,17 +61,23 @@ struct Round {
 /// The leader's state for its view.
 #[derive(Debug)]
 pub(super) struct Leading {
+    /// The view being voted on, with its voters and lease duration.
     epoch: Epoch,
+    /// The followers: all voters except this member.
     others: Vec<Uuid>,
-    step: LeaderPhase,
+    phase: LeaderPhase,
+    /// The number of the latest round.
     round: u32,
     rounds: VecDeque<Round>,
     /// The latest round to which each member has replied.
     heard: BTreeMap<Uuid, u32>,
     /// The stage that each member has reached.
     stages: BTreeMap<Uuid, AgreementStage>,
-    records: BTreeMap<Uuid, Record>,
-    past: Past,
+    /// The voting histories collected from the followers.
+    records: BTreeMap<Uuid, VotingRecord>,
+    /// The combination of all voting histories, once they have been collected.
+    past: CombinedHistory,
+    /// The latest round to which enough members have replied to renew the lease, or 0.
     confirmed: u32,
 }
 
@@ -76,20 +87,20 @@ impl Leading {
         Self {
             epoch,
             others,
-            step: LeaderPhase::Asking,
+            phase: LeaderPhase::Asking,
             round: 0,
             rounds: VecDeque::new(),
             heard: BTreeMap::new(),
             stages: BTreeMap::new(),
             records: BTreeMap::new(),
-            past: Past::default(),
+            past: CombinedHistory::default(),
             confirmed: 0,
         }
     }
 
     /// Returns the members that have not reached the leader's stage.
     pub(super) fn awaited(&self) -> Vec<Uuid> {
-        let stage = self.step.stage();
+        let stage = self.phase.stage();
         let behind = |m: &&Uuid| self.stages.get(m).is_none_or(|s| *s < stage);
         self.others.iter().filter(behind).copied().collect()
     }
@@ -116,15 +127,15 @@ impl Primary {
     pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_>) {
         let interval = self.interval();
         let Some(lead) = self.leading.as_mut() else { return };
-        if lead.step == LeaderPhase::Refused && lead.all_caught_up() {
+        if lead.phase == LeaderPhase::Refused && lead.all_caught_up() {
             return cx.disarm(HEARTBEAT);
         }
         lead.begin_round(cx.local(), cx.now);
-        let past = (lead.step.stage() == AgreementStage::Agreed).then(|| lead.past.clone());
+        let past = (lead.phase.stage() == AgreementStage::Agreed).then(|| lead.past.clone());
         for m in &lead.others {
             let heartbeat = Heartbeat {
                 round: lead.round,
-                stage: lead.step.stage(),
+                stage: lead.phase.stage(),
                 heard: lead.heard.get(m).copied().unwrap_or(0),
                 confirmed: lead.confirmed,
                 lease: lead.epoch.lease,
@@ -145,7 +156,7 @@ impl Primary {
         if reply.round == 0 || reply.round > lead.round {
             return;
         }
-        if reply.rules != rules && lead.step == LeaderPhase::Asking {
+        if reply.rules != rules && lead.phase == LeaderPhase::Asking {
             cx.notify_app(AppEvent::PrimaryRulesDiffer { member: src });
             self.rules_differ += 1;
             return self.refuse(cx);
@@ -171,11 +182,11 @@ impl Primary {
         let rules = self.rules();
         let Some(lead) = self.leading.as_mut() else { return };
         let voters: BTreeSet<Uuid> = lead.epoch.voters.iter().copied().collect();
-        match lead.step {
+        match lead.phase {
             LeaderPhase::Asking if lead.records.len() == lead.others.len() => {
                 let mut records = core::mem::take(&mut lead.records);
                 records.insert(cx.local(), self.record.clone());
-                let past = Past::of(&records).without(&self.record.resigned);
+                let past = CombinedHistory::of(&records).without(&self.record.resigned);
                 let admitted = past.admits(&voters, &self.record.resigned, rules);
                 #[cfg(feature = "mutants")]
                 let admitted =
@@ -185,18 +196,18 @@ impl Primary {
                 }
                 self.record.attempt(lead.epoch.clone(), &past);
                 lead.past = past;
-                lead.step = LeaderPhase::Agreeing;
+                lead.phase = LeaderPhase::Agreeing;
                 self.stage = AgreementStage::Agreed;
                 self.heartbeat(cx);
             }
             LeaderPhase::Agreeing if lead.all_caught_up() => {
-                let elsewhere = lead.past.trusted_elsewhere(&voters, &self.record.resigned);
-                let until = cx.now + elsewhere + elsewhere / DRIFT;
-                lead.step = LeaderPhase::Waiting { until };
+                let outside_lease = lead.past.trusted_elsewhere(&voters, &self.record.resigned);
+                let until = cx.now + outside_lease + outside_lease / CLOCK_DRIFT_DIVISOR;
+                lead.phase = LeaderPhase::Waiting { until };
                 self.advance(cx);
             }
             LeaderPhase::Waiting { until } if until <= cx.now => {
-                lead.step = LeaderPhase::Formed { eager: EAGER_HEARTBEATS };
+                lead.phase = LeaderPhase::Formed { eager: EAGER_HEARTBEATS };
                 let epoch = lead.epoch.clone();
                 self.form(epoch, cx);
                 self.heartbeat(cx);
@@ -212,9 +223,10 @@ impl Primary {
         }
     }
 
+    /// Declares the view ineligible to become primary and notifies the followers.
     fn refuse(&mut self, cx: &mut Cx<'_>) {
         let Some(lead) = self.leading.as_mut() else { return };
-        lead.step = LeaderPhase::Refused;
+        lead.phase = LeaderPhase::Refused;
         self.stage = AgreementStage::Refused;
         self.publish(cx);
         self.heartbeat(cx);
@@ -223,10 +235,10 @@ impl Primary {
     /// Sends the first heartbeats of a primary view without waiting for the timer.
     fn send_eager_heartbeat(&mut self, cx: &mut Cx<'_>) {
         let Some(lead) = self.leading.as_mut() else { return };
-        if let LeaderPhase::Formed { eager: eager @ 1.. } = lead.step
+        if let LeaderPhase::Formed { eager: eager @ 1.. } = lead.phase
             && lead.all_replied_to_latest()
         {
-            lead.step = LeaderPhase::Formed { eager: eager - 1 };
+            lead.phase = LeaderPhase::Formed { eager: eager - 1 };
             self.heartbeat(cx);
         }
     }
@@ -248,7 +260,7 @@ impl Primary {
 }
 
 /// The clock rates of members are assumed to differ by at most one part in this many.
-const DRIFT: u32 = 50;
+const CLOCK_DRIFT_DIVISOR: u32 = 50;
 
 /// Rounds `d` up to whole milliseconds, the resolution of the wire format.
 pub(super) fn whole_millis(d: Duration) -> Duration {

@@ -30,7 +30,7 @@ mod tests;
 use self::following::Following;
 use self::leading::{Leading, whole_millis};
 use self::payload::{AgreementStage, Content, PrimaryPayload};
-use self::record::{Epoch, Record};
+use self::record::{Epoch, VotingRecord};
 pub use self::rules::PrimaryPolicy;
 use self::rules::Rules;
 use crate::types::capabilities;
@@ -73,23 +73,31 @@ const HEARTBEATS_PER_LEASE: u32 = 5;
 #[derive(Debug)]
 pub struct Primary {
     config: PrimaryConfig,
-    record: Record,
+    /// This member's voting history.
+    record: VotingRecord,
     /// The stage that this member has reached in the installed view.
     stage: AgreementStage,
+    /// When the lease on the installed view expires.
     trusted_until: Option<Time>,
+    /// Present if this member is the leader of the installed view.
     leading: Option<Leading>,
+    /// Present if another member is the leader.
     following: Option<Following>,
     /// Whether this member has announced that it is leaving.
     resigned: bool,
-    /// Whether the last view that became primary here had no predecessor.
+    /// Whether the last view that became primary at this member was the group's first primary view.
     is_first: bool,
+    /// The installed view, with its voters and lease duration.
     view: Option<Epoch>,
     /// The status last reported to the application.
     published: Option<PrimaryStatus>,
-    /// The claim last emitted as a trace event.
+    /// The claim (status and lease expiry) last emitted as a trace event.
     traced: Option<PrimaryClaim>,
+    /// The number of views that became primary.
     formed: u64,
+    /// The number of times that the lease expired.
     lapsed: u64,
+    /// The number of views refused because a member has another policy or quorum.
     rules_differ: u64,
 }
 
@@ -99,7 +107,7 @@ impl Primary {
     pub fn new(config: PrimaryConfig) -> Self {
         Self {
             config,
-            record: Record::default(),
+            record: VotingRecord::default(),
             stage: AgreementStage::Asked,
             trusted_until: None,
             leading: None,
@@ -155,6 +163,8 @@ impl Primary {
         self.publish(cx);
     }
 
+    /// Returns this member's claim: whether its view is primary, until when, and how to behave if
+    /// it is not.
     fn claim(&self) -> PrimaryClaim {
         let minority = match self.config.minority {
             // Members join one by one. If they left views below the quorum, no group would ever form.
@@ -252,6 +262,7 @@ impl Primary {
         self.close(cx);
     }
 
+    /// Ends this member's role in the agreement and gives up its lease.
     fn close(&mut self, cx: &mut Cx<'_>) {
         (self.leading, self.following) = (None, None);
         (self.stage, self.trusted_until) = (AgreementStage::Asked, None);
@@ -260,6 +271,7 @@ impl Primary {
         self.view = None;
     }
 
+    /// Returns the members that the agreement waits for: lagging followers, or the leader.
     fn awaited(&self) -> Vec<Uuid> {
         match (&self.leading, &self.following) {
             (Some(lead), _) => lead.awaited(),

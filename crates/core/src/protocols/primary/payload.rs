@@ -3,7 +3,7 @@
 //! They are an rgroups extension, sent unreliably and only between members that advertise the
 //! capability. They use RSVP's REQ_ONLY header, which JGroups never sends with a payload.
 
-use super::record::{Epoch, Past, Record};
+use super::record::{CombinedHistory, Epoch, VotingRecord};
 use super::rules::{PrimaryPolicy, Rules};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{
@@ -18,17 +18,17 @@ use core::time::Duration;
 const VERSION: u8 = 2;
 /// Encoded size of a member UUID, in bytes.
 const MEMBER_LEN: usize = 16;
-/// Minimum encoded size of an epoch, in bytes.
+/// Minimum encoded size of an [`Epoch`] (a view id with its lease duration and voters), in bytes.
 const MIN_EPOCH_LEN: usize = 8 + MEMBER_LEN + 4 + 2;
 
 /// The progress of the agreement on a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AgreementStage {
-    /// The leader is collecting the members' records.
+    /// The leader is collecting the members' records (their voting histories).
     Asked,
-    /// The view may not be primary.
+    /// The view is not eligible to become primary.
     Refused,
-    /// The view may be primary, and the members are agreeing to it.
+    /// The view is eligible to become primary, and the members are agreeing to it.
     Agreed,
     /// The view is primary.
     Formed,
@@ -44,10 +44,12 @@ pub(super) struct Heartbeat {
     pub(super) heard: u32,
     /// The latest round to which enough members have replied, or 0.
     pub(super) confirmed: u32,
-    /// The duration of the lease that a confirmed round grants.
+    /// The duration of the lease that a confirmed round grants: how long a member may consider the
+    /// view primary without further contact.
     pub(super) lease: Duration,
-    /// With [`AgreementStage::Agreed`]: the combined history for the receiver to adopt.
-    pub(super) past: Option<Past>,
+    /// With [`AgreementStage::Agreed`]: the members' combined voting history, for the receiver to
+    /// adopt.
+    pub(super) past: Option<CombinedHistory>,
 }
 
 /// A member's reply to a heartbeat.
@@ -56,9 +58,10 @@ pub(super) struct Reply {
     pub(super) round: u32,
     /// The stage that the sender has reached.
     pub(super) stage: AgreementStage,
+    /// The sender's policy and quorum, which must match the leader's.
     pub(super) rules: Rules,
-    /// In reply to [`AgreementStage::Asked`]: the sender's record.
-    pub(super) record: Option<Record>,
+    /// In reply to [`AgreementStage::Asked`]: the sender's voting history.
+    pub(super) record: Option<VotingRecord>,
 }
 
 /// The content of a PRIMARY message.
@@ -152,7 +155,9 @@ impl Decode for PrimaryPayload {
                 confirmed: r.u32("confirmed")?,
                 lease: Duration::from_millis(r.u32("lease")?.into()),
                 past: match r.bool("past")? {
-                    true => Some(Past { formed: read_formed(r)?, open: read_epochs(r)? }),
+                    true => {
+                        Some(CombinedHistory { formed: read_formed(r)?, open: read_epochs(r)? })
+                    }
                     false => None,
                 },
             }),
@@ -161,7 +166,7 @@ impl Decode for PrimaryPayload {
                 stage: read_stage(r)?,
                 rules: Rules { policy: read_policy(r)?, quorum: r.u32("quorum")? },
                 record: match r.bool("record")? {
-                    true => Some(Record {
+                    true => Some(VotingRecord {
                         formed: read_formed(r)?,
                         attempts: read_epochs(r)?,
                         resigned: read_members(r)?.into_iter().collect::<BTreeSet<_>>(),
@@ -288,7 +293,7 @@ mod tests {
 
     fn all() -> Vec<PrimaryPayload> {
         let view = ViewId { id: 7, creator: id(1) };
-        let past = Past { formed: Some(epoch(5)), open: [epoch(6)].into() };
+        let past = CombinedHistory { formed: Some(epoch(5)), open: [epoch(6)].into() };
         let heartbeat = Heartbeat {
             round: 9,
             stage: AgreementStage::Agreed,
@@ -297,7 +302,7 @@ mod tests {
             lease: Duration::from_millis(3_000),
             past: Some(past),
         };
-        let record = Record {
+        let record = VotingRecord {
             formed: Some(epoch(5)),
             attempts: [epoch(6)].into(),
             resigned: [id(2)].into(),
@@ -359,7 +364,7 @@ mod tests {
     fn member_count_beyond_payload_is_rejected() {
         let view = ViewId { id: 7, creator: id(1) };
         let rules = Rules { policy: PrimaryPolicy::KeepMajority, quorum: 1 };
-        let record = Some(Record::default());
+        let record = Some(VotingRecord::default());
         let reply = Reply { round: 1, stage: AgreementStage::Asked, rules, record };
         let mut bytes = PrimaryPayload { view, content: Content::Reply(reply) }.to_bytes().to_vec();
         let end = bytes.len();

@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-/// A view that is primary or may have become primary.
+/// A view that is primary, or that possibly became primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Epoch {
     pub(super) id: ViewId,
-    /// How long its members consider it primary without contact.
+    /// How long its members consider it primary without contact with each other.
     pub(super) lease: Duration,
     /// Its voting members, oldest first.
     pub(super) voters: Vec<Uuid>,
@@ -19,19 +19,20 @@ pub(super) struct Epoch {
 
 /// The voting history of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct VotingRecord {
     /// The latest view that the member knows to have been primary.
     pub(super) formed: Option<Epoch>,
     /// Later views that the member agreed to without learning whether all others did.
     pub(super) attempts: Vec<Epoch>,
-    /// Members of these views that have left the group.
+    /// Members of these views that have resigned, that is, announced that they are leaving the
+    /// group. They no longer count as voters.
     pub(super) resigned: BTreeSet<Uuid>,
 }
 
-impl Record {
+impl VotingRecord {
     /// Records the agreement to make `next` primary, and adopts the history that the leader has
     /// combined.
-    pub(super) fn attempt(&mut self, next: Epoch, past: &Past) {
+    pub(super) fn attempt(&mut self, next: Epoch, past: &CombinedHistory) {
         self.formed = past.formed.clone();
         self.attempts = past.open.clone();
         self.attempts.push(next);
@@ -59,17 +60,17 @@ impl Record {
 
 /// The combined voting history of all members of a view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Past {
+pub(super) struct CombinedHistory {
     /// The latest view that any of the members knows to have been primary.
     pub(super) formed: Option<Epoch>,
     /// Later views that may have become primary without any of the members knowing.
     pub(super) open: Vec<Epoch>,
 }
 
-impl Past {
-    /// Combines the records of members that are now in one view, and so can no longer agree to an
-    /// earlier one.
-    pub(super) fn of(records: &BTreeMap<Uuid, Record>) -> Self {
+impl CombinedHistory {
+    /// Combines the voting histories of members that are now in one view, and so can no longer
+    /// agree to an earlier one.
+    pub(super) fn of(records: &BTreeMap<Uuid, VotingRecord>) -> Self {
         // Of two copies of an epoch, the shorter one reflects more resignations.
         let formed = records.values().filter_map(|r| r.formed.as_ref());
         let formed = formed.max_by_key(|e| (e.id, Reverse(e.voters.len())));
@@ -81,8 +82,8 @@ impl Past {
         // A view becomes primary only if all its members agree. A member that has not agreed yet
         // never will.
         let all_agreed = |e: &Epoch| {
-            let mut asked = e.voters.iter().filter_map(|m| records.get(m));
-            asked.all(|r| r.attempts.iter().any(|a| a.id == e.id))
+            let mut known_records = e.voters.iter().filter_map(|m| records.get(m));
+            known_records.all(|r| r.attempts.iter().any(|a| a.id == e.id))
         };
         let open = open.into_values().filter(|e| all_agreed(e)).cloned().collect();
         Self { formed: formed.cloned(), open }
@@ -104,16 +105,16 @@ impl Past {
         self.formed.iter().chain(&self.open)
     }
 
-    /// Returns whether a view with these voters may be the next primary view.
+    /// Returns whether a view with these voters is eligible to become the next primary view.
     pub(super) fn admits(
         &self,
         voters: &BTreeSet<Uuid>,
         resigned: &BTreeSet<Uuid>,
         rules: Rules,
     ) -> bool {
-        let founds = self.formed.is_some() || rules.may_found(voters.len());
+        let initial_quorum_met = self.formed.is_some() || rules.may_found(voters.len());
         let follows = |e: &Epoch| rules.may_follow(&remaining(&e.voters, resigned), voters);
-        founds && self.epochs().all(follows)
+        initial_quorum_met && self.epochs().all(follows)
     }
 
     /// Returns how long members outside `voters` may still hold a lease on an earlier view.

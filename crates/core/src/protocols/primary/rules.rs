@@ -1,4 +1,4 @@
-//! The policies that decide whether a partition may be primary.
+//! The policies that decide whether a partition is eligible to become primary.
 //!
 //! Under every policy, any two valid successors of the same view have a member in common. All
 //! guarantees of PRIMARY follow from that.
@@ -49,7 +49,8 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// Returns whether a view with this number of members may be the first primary view.
+    /// Returns whether a view with this number of members is eligible to become the first primary
+    /// view.
     pub(super) fn may_found(self, members: usize) -> bool {
         members >= self.quorum as usize
     }
@@ -83,8 +84,8 @@ mod tests {
             .collect()
     }
 
-    /// The basis of all guarantees. It must also hold if the two sides know of different
-    /// resignations.
+    /// This property is the basis of all guarantees of PRIMARY. It must also hold if the two
+    /// partitions have different knowledge of which members have left.
     #[test]
     fn valid_successors_always_intersect() {
         let policies =

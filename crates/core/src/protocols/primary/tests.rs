@@ -17,10 +17,12 @@ fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
+/// Returns the UUID of member `n`, with the capability flag for PRIMARY.
 fn member(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::PRIMARY)
 }
 
+/// A group of test stacks on a simulated network.
 struct Members {
     all: Vec<TestStack>,
     /// The network partition of each member.
@@ -64,6 +66,7 @@ impl Members {
         }
     }
 
+    /// Advances time by `d` while delivering messages.
     fn pass(&mut self, d: Duration) {
         let ids: Vec<Uuid> = self.all.iter().map(|m| m.stack.local()).collect();
         let (partition, loss, rng) = (self.partition.clone(), self.loss, &mut self.rng);

@@ -30,19 +30,26 @@ const MAX_MESSAGES: u64 = 2_000;
 /// The send queues of one layer.
 #[derive(Debug)]
 pub(super) struct Backlog {
+    /// The flow control pool that identifies this backlog in traces.
     pool: Pool,
     /// The non-empty queues by destination. `None` is the multicast queue.
     queues: BTreeMap<Option<Uuid>, Queue>,
+    /// Payload bytes in all queues.
     bytes: u64,
     messages: u64,
+    /// Discards the remaining fragments of a refused message.
     refused: FragmentRefusal,
+    /// Number of times that a destination became blocked.
     blockings: u64,
+    /// Total duration of the blockings that have ended.
     blocked_time: Duration,
 }
 
+/// The messages that wait for one destination.
 #[derive(Debug)]
 struct Queue {
     list: VecDeque<QueuedMessage>,
+    /// When the destination became blocked.
     since: Time,
     /// Whether a blocked message without an operation has been reported since this queue was
     /// created.
@@ -58,11 +65,14 @@ impl Queue {
 #[derive(Debug)]
 struct QueuedMessage {
     msg: Message,
+    /// When the message was queued.
     since: Time,
+    /// Whether the wait has been reported to the application.
     reported: bool,
 }
 
 impl QueuedMessage {
+    /// Returns the application operation that sent the message, if any.
     fn op(&self) -> Option<OpId> {
         self.msg.token.as_ref().and_then(|t| t.op())
     }
@@ -110,7 +120,7 @@ impl Backlog {
     }
 
     /// Passes `msg` if it `fits` into the window and nothing is queued for `dest`. Otherwise queues
-    /// it, or refuses it if it must not block.
+    /// it, or refuses it if it must not block. `by` returns the members that block `dest`.
     ///
     /// A message is refused or sent as a whole: only its first fragment can be refused.
     pub(super) fn offer(
@@ -177,7 +187,8 @@ impl Backlog {
     }
 
     /// Withdraws the messages of operation `op` from every queue, each with all its fragments. A
-    /// send to a subset of the view has one copy per destination.
+    /// send to a subset of the view has one copy per destination. `by` returns the members that
+    /// block a queue.
     pub(super) fn withdraw(
         &mut self,
         op: OpId,
@@ -190,9 +201,10 @@ impl Backlog {
             let Some(queue) = self.queues.get_mut(&dest) else { continue };
             let Some(first) = queue.list.iter().position(|w| w.op() == Some(op)) else { continue };
             let group = |w: &QueuedMessage| fragment_of(&w.msg).map(|(id, _)| id);
-            let whole = group(&queue.list[first]);
+            let fragmented_id = group(&queue.list[first]);
             let rest = queue.list.iter().skip(first + 1);
-            let siblings = rest.take_while(|w| whole.is_some() && group(w) == whole).count();
+            let siblings =
+                rest.take_while(|w| fragmented_id.is_some() && group(w) == fragmented_id).count();
             let taken: Vec<QueuedMessage> = queue.list.drain(first..=first + siblings).collect();
             for mut w in taken {
                 self.forget(&w);
@@ -204,17 +216,18 @@ impl Backlog {
         self.signal_if_writable(was_full, cx);
     }
 
-    /// Refuses all queued messages to the destinations for which `which` returns a reason.
+    /// Refuses all queued messages to the destinations for which `refusal_for` returns a reason.
     pub(super) fn refuse(
         &mut self,
-        which: impl Fn(Option<Uuid>) -> Option<SendRefusal>,
+        refusal_for: impl Fn(Option<Uuid>) -> Option<SendRefusal>,
         cx: &mut Cx<'_>,
     ) {
         let was_full = self.is_full();
         let gone: Vec<Option<Uuid>> =
-            self.queues.keys().copied().filter(|d| which(*d).is_some()).collect();
+            self.queues.keys().copied().filter(|d| refusal_for(*d).is_some()).collect();
         for dest in gone {
-            let (Some(reason), Some(queue)) = (which(dest), self.queues.get_mut(&dest)) else {
+            let (Some(reason), Some(queue)) = (refusal_for(dest), self.queues.get_mut(&dest))
+            else {
                 continue;
             };
             for mut w in core::mem::take(&mut queue.list) {
@@ -265,11 +278,13 @@ impl Backlog {
         }
     }
 
+    /// Subtracts a dequeued message from the totals.
     fn forget(&mut self, w: &QueuedMessage) {
         self.bytes -= w.msg.length() as u64;
         self.messages -= 1;
     }
 
+    /// Removes the queue of `dest` if it is empty, which ends the blocking.
     fn end_if_empty(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         if let Some(queue) = self.queues.get(&dest).filter(|l| l.list.is_empty()) {
             self.blocked_time += cx.now.since(queue.since);
@@ -286,6 +301,7 @@ impl Backlog {
         }
     }
 
+    /// Arms [`REPORT`] for the oldest unreported queue head, or disarms it if there is none.
     fn rearm(&self, cx: &mut Cx<'_>) {
         let heads = self.queues.values().filter_map(|l| l.list.front());
         match heads.filter(|w| !w.reported).map(|w| w.since + REPORT_AFTER).min() {

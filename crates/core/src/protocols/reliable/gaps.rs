@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 pub(crate) struct Gap {
     pub(crate) from: i64,
     pub(crate) to: i64,
+    /// When the gap was detected.
     since: Time,
     requested: Option<Requested>,
 }
@@ -45,6 +46,7 @@ pub(crate) struct RequestLimits {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     list: VecDeque<Gap>,
+    /// The estimated reordering delay, which is a lower bound for the early delay.
     reordering: Duration,
     /// Number of consecutive gaps that closed only after a request. Reset in each round, because a
     /// request may have been premature.
@@ -54,7 +56,7 @@ pub(crate) struct Gaps {
     /// The moving average of the response time, or `None` before the first response.
     response_time: Option<Duration>,
     /// When the lowest missing message last arrived. The rest of that response may be in flight.
-    moved: Time,
+    progressed_at: Time,
 }
 
 /// After this many consecutive losses, the early delay is divided by [`LOSSY_DIVISOR`].
@@ -108,7 +110,7 @@ impl Gaps {
                 // wait three times as long as the others.
                 self.reordering = self.reordering * 7 / 8;
                 if at == 0 && from == seqno {
-                    self.moved = now;
+                    self.progressed_at = now;
                 }
             }
         }
@@ -146,13 +148,13 @@ impl Gaps {
     /// Returns a function that computes the time of a gap's next early request.
     fn schedule(&self, delay: Duration) -> impl Fn(&Gap) -> Option<Time> + use<> {
         let delay = if self.losses >= LOSSY { delay / LOSSY_DIVISOR } else { delay };
-        let (initial_delay, moved) = (self.initial_delay(delay), self.moved);
+        let (initial_delay, progressed_at) = (self.initial_delay(delay), self.progressed_at);
         let backoff = self.response_time.map(|t| (t * 2).max(delay).max(self.reordering));
         move |gap| match gap.requested {
             None => Some(gap.since + initial_delay),
             Some(Requested { times: MAX_EARLY_REQUESTS.., .. }) => None,
             Some(Requested { last, times }) => {
-                Some(last.max(moved) + backoff? * (1 << (times - 1)))
+                Some(last.max(progressed_at) + backoff? * (1 << (times - 1)))
             }
         }
     }
@@ -188,6 +190,7 @@ impl Gaps {
         self.collect(now, limits, |g| g.since + interval <= now)
     }
 
+    /// Marks the gaps that are `due` as requested, and packs them into lists.
     fn collect(
         &mut self,
         now: Time,

@@ -61,6 +61,7 @@ pub(super) fn in_window(window: &Window) -> u64 {
 /// The receiver's consumption and acknowledgement state for one sender.
 #[derive(Clone, Debug)]
 pub(super) struct Intake {
+    /// Identifies the current window in receipts, so that stale receipts are ignored.
     epoch: u32,
     /// Number of messages passed up but not consumed.
     unconsumed: i64,
@@ -90,8 +91,9 @@ impl Intake {
         }
     }
 
-    /// Counts each application message in `batch` as unconsumed and gives it a receipt. `pool` is
-    /// `None` if a flow control layer above tracks consumption.
+    /// Counts each application message in `batch` as unconsumed and gives it a receipt, which the
+    /// application returns on consumption. `pool` is `None` if a flow control layer above tracks
+    /// consumption.
     pub(super) fn pass_up(&mut self, batch: &mut Batch, pool: Option<Pool>) {
         for m in batch.messages_mut() {
             if m.has(Flags::NO_RELIABILITY) {
@@ -219,6 +221,7 @@ mod tests {
         b
     }
 
+    /// Returns the receipt for consuming the message at index `at`.
     fn taken(b: &Batch, at: usize) -> Consumed {
         Consumed::one(b.src, b.messages()[at].receipt)
     }

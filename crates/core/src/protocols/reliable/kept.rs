@@ -15,8 +15,8 @@ use bytes::Bytes;
 /// A message stored in a window.
 #[derive(Clone, Debug)]
 pub(super) enum Kept {
-    /// A message that matches the window's [`Pattern`]. If `wrapped`, it has one more header, which
-    /// can be recovered from the payload.
+    /// A message that matches the window's [`Pattern`]. If `wrapped`, the payload is a multicast
+    /// that SEQUENCER has wrapped, and one more header can be recovered from it.
     Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
     /// Any other message, stored in full.
     Whole(Box<wire::Message>),
@@ -57,6 +57,7 @@ impl Kept {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pattern(Option<Common>);
 
+/// The fields that plain entries omit.
 #[derive(Clone, Debug, PartialEq)]
 struct Common {
     src: Option<Address>,
@@ -111,6 +112,7 @@ impl Pattern {
         }
     }
 
+    /// Returns whether message `seqno` can be stored as [`Kept::Plain`].
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
         let Some(id) = sole_seqno_header(seqno, m) else { return false };
         self.matches_or_init(m.src.as_ref(), id)

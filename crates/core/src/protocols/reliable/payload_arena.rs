@@ -46,7 +46,7 @@ impl PayloadArena {
     }
 
     /// Creates a window entry from a copy of message `seqno`, detached as by
-    /// [`PayloadArena::detach`].
+    /// [`PayloadArena::detach`]. `pattern` holds the fields that compact entries omit.
     pub(super) fn copy(&mut self, seqno: i64, m: &wire::Message, pattern: &mut Pattern) -> Kept {
         let mut kept = pattern.keep_copy(seqno, m);
         match &mut kept {
@@ -77,6 +77,7 @@ impl PayloadArena {
         })
     }
 
+    /// Replaces `b` with a copy in the current chunk, if it is small.
     fn copy_out(&mut self, b: &mut Bytes) {
         if b.is_empty() || b.len() > SMALL {
             return;

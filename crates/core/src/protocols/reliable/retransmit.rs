@@ -1,7 +1,8 @@
 //! Retransmission requests, and the two timers that schedule them in the reliable layers.
 //!
-//! The early timer tracks the gap that is due first. The tick fires once per interval while there
-//! is work to do, and not at all in an idle group.
+//! A gap is first requested *early*, shortly after its detection, and then in periodic *rounds*.
+//! The early timer tracks the gap that is due first. The tick starts a round once per interval
+//! while there is work to do, and does not fire in an idle group.
 
 use super::gaps;
 use super::gaps::{Gaps, RequestLimits};
@@ -28,6 +29,7 @@ pub(super) const MAX_RESENT_BYTES: usize = 2_000_000;
 /// whose request exceeds the budget repeats it later.
 #[derive(Debug, Default)]
 pub(super) struct RetransmitBudget {
+    /// The time of the turn to which `messages` and `bytes` apply.
     at: Time,
     messages: usize,
     bytes: usize,
@@ -46,8 +48,14 @@ impl RetransmitBudget {
 
     /// Records a request, and returns whether it is a copy of the previous one. A requester waits
     /// at least [`MIN_PAUSE`] before it repeats a request, so the network made that copy.
-    pub(super) fn is_duplicate(&mut self, by: Uuid, of: Uuid, list: &SeqnoList, now: Time) -> bool {
-        let request = (by, of, list.clone());
+    pub(super) fn is_duplicate(
+        &mut self,
+        requester: Uuid,
+        sender: Uuid,
+        list: &SeqnoList,
+        now: Time,
+    ) -> bool {
+        let request = (requester, sender, list.clone());
         let is_same =
             |(last, at): &(Request, Time)| *last == request && now.since(*at) < DUPLICATE_WINDOW;
         let is_duplicate = self.last.as_ref().is_some_and(is_same);
@@ -75,10 +83,14 @@ impl RetransmitBudget {
 /// The retransmission timers of one layer.
 #[derive(Debug)]
 pub(super) struct Schedule {
+    /// The time between periodic rounds.
     interval: Duration,
+    /// How long a gap must last before its early request.
     delay: Duration,
     limits: RequestLimits,
+    /// The deadline of [`EARLY`], if it is armed.
     early_at: Option<Time>,
+    /// Whether [`TICK`] is armed.
     ticking: bool,
 }
 
@@ -147,6 +159,7 @@ impl Schedule {
     }
 }
 
+/// Minimum time until the next early request.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// An identical request within this time is a duplicate. It is below [`MIN_PAUSE`] to allow for jitter.
 const DUPLICATE_WINDOW: Duration = Duration::from_micros(500);

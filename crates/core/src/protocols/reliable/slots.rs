@@ -8,7 +8,7 @@ use super::kept::Kept;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
-/// The state of one sequence number.
+/// The state of one sequence number. [`Kept`] is the stored form of a message.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Slot {
     /// No message is stored.
@@ -22,6 +22,7 @@ pub(super) enum Slot {
     Spent,
 }
 
+/// Number of slots per segment.
 const SEGMENT: usize = 64;
 type Segment = Box<[Slot; SEGMENT]>;
 
@@ -31,6 +32,7 @@ pub(super) struct Slots {
     /// The sequence number of the first slot of the first segment.
     base: i64,
     segments: VecDeque<Option<Segment>>,
+    /// An empty segment kept for reuse.
     spare: Option<Segment>,
 }
 
@@ -45,6 +47,7 @@ impl Slots {
         self.segments.is_empty()
     }
 
+    /// Returns the segment index of `seqno` and its offset within that segment.
     fn index(&self, seqno: i64) -> Option<(usize, usize)> {
         let at = usize::try_from(seqno.wrapping_sub(self.base)).ok()?;
         Some((at / SEGMENT, at % SEGMENT))

@@ -40,13 +40,17 @@ pub(super) fn mark(m: &wire::Message) -> Option<Mark> {
 /// The partly received fragmented synchronous messages of one sender.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Arrivals {
-    open: BTreeMap<i64, Part>,
+    /// The incomplete messages, by fragmentation id.
+    open: BTreeMap<i64, PartialMessage>,
 }
 
+/// A synchronous message of which only some fragments have arrived.
 #[derive(Clone, Debug, Default)]
-struct Part {
-    /// A fragment can arrive twice, under different sequence numbers.
+struct PartialMessage {
+    /// The indices of the received fragments. A fragment can arrive twice, under different
+    /// sequence numbers.
     received: BTreeSet<i32>,
+    /// The RSVP id, known once the first fragment has arrived.
     id: Option<i16>,
 }
 
@@ -107,7 +111,8 @@ impl OwnSyncs {
         }
     }
 
-    /// Returns the sequence numbers of message `id`, if it is completely sent and not yet covered.
+    /// Returns the sequence numbers of message `id`, if it is completely sent and not yet
+    /// removed by [`OwnSyncs::covered`].
     pub(super) fn seqnos(&self, id: i16) -> Option<SeqnoRange> {
         self.sent.get(&id).filter(|_| self.is_whole(id)).copied()
     }
@@ -117,8 +122,8 @@ impl OwnSyncs {
         !self.fragmented.values().any(|(open, _)| *open == id)
     }
 
-    /// Removes the messages that are covered now that all receivers have everything up to `seqno`,
-    /// and returns their ids.
+    /// Removes the messages that end at or below `seqno`, up to which all receivers have
+    /// acknowledged, and returns their RSVP ids.
     pub(super) fn covered(&mut self, seqno: i64) -> Vec<i16> {
         let covered = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
         let ids: Vec<i16> = self.sent.iter().filter(covered).map(|(id, _)| *id).collect();

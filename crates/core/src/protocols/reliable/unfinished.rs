@@ -15,15 +15,17 @@ use alloc::vec::Vec;
 /// The messages to one destination whose last fragment has not been sent.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
-    /// By author and message id. Only a sequencer sends messages of other authors.
-    messages: BTreeMap<(Uuid, i64), Head>,
+    /// By author and message id. The author is the original sender; it differs from this member
+    /// only if this member is the sequencer.
+    messages: BTreeMap<(Uuid, i64), SentFragments>,
 }
 
-/// The fragments that have been sent. They share the buffer of those that have not.
+/// The sent fragments of one message. They share the buffer of the unsent ones.
 #[derive(Debug, Default)]
-struct Head {
+struct SentFragments {
     /// Whether this member sent the fragments as the sequencer.
     ordered: bool,
+    /// The fragments by index.
     fragments: BTreeMap<i32, wire::Message>,
 }
 
@@ -43,22 +45,22 @@ impl Unfinished {
         }
         // A sequencer orders one author's messages one after the other.
         self.messages
-            .retain(|key, head| !(ordered && head.ordered && key.0 == author) || key.1 == id);
-        let head = self.messages.entry((author, id)).or_default();
-        head.ordered |= ordered;
-        head.fragments.insert(frag, m.clone());
+            .retain(|key, sent| !(ordered && sent.ordered && key.0 == author) || key.1 == id);
+        let sent = self.messages.entry((author, id)).or_default();
+        sent.ordered |= ordered;
+        sent.fragments.insert(frag, m.clone());
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
-    /// Forgets ordered messages that this member will not finish in `view`. Their authors forward
-    /// them again from the first fragment.
+    /// Forgets the totally ordered messages that this member, as sequencer, will not finish in
+    /// `view`. Their authors forward them again from the first fragment.
     pub(super) fn enter(&mut self, view: &View, local: Uuid) {
-        self.messages.retain(|(author, _), head| {
+        self.messages.retain(|(author, _), sent| {
             let survives = view.contains(*author) && view.together(local, *author);
-            !head.ordered || view.coordinator() == local && survives
+            !sent.ordered || view.coordinator() == local && survives
         });
     }
 
@@ -70,7 +72,7 @@ impl Unfinished {
         if cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated) {
             return Vec::new();
         }
-        let fragments = self.messages.values().flat_map(|head| head.fragments.values());
+        let fragments = self.messages.values().flat_map(|sent| sent.fragments.values());
         fragments.map(|m| m.clone().with_flags(Flags::NO_FC).into()).collect()
     }
 }

@@ -45,6 +45,7 @@ pub(super) struct PendingAcks {
     failures: u64,
 }
 
+/// A synchronous message that is acknowledged once the earlier messages in `coverage` have arrived.
 #[derive(Debug)]
 struct Ahead {
     source: Source,

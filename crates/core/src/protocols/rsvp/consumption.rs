@@ -37,9 +37,11 @@ pub(super) struct PendingAck {
 #[derive(Debug, Default)]
 pub(super) struct ConsumptionTracker {
     of: BTreeMap<Source, VecDeque<Segment>>,
+    /// The id of the newest segment.
     last_place: u32,
 }
 
+/// Consecutive messages of one source whose consumption is counted together.
 #[derive(Debug)]
 struct Segment {
     /// The id by which receipts refer to the segment.
@@ -47,6 +49,7 @@ struct Segment {
     unconsumed: u64,
     /// The worst disposition of its consumed messages.
     disposition: Disposition,
+    /// The acknowledgements that wait for this segment to be consumed.
     owed: Vec<PendingAck>,
     /// Whether the next message may be counted here regardless of its seqno.
     open: bool,

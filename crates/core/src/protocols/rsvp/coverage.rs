@@ -37,7 +37,7 @@ struct OrderedPosition {
     number: i64,
 }
 
-/// This member's side of both streams.
+/// The state needed to locate a message in its sender's own stream or in the sequencer's.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     /// The number of the installed view.

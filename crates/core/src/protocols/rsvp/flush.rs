@@ -40,14 +40,17 @@ const MAX_FLUSHES_PER_CALLER: usize = 16;
 /// The flush state of this member, as caller and as participant.
 #[derive(Debug, Default)]
 pub(super) struct Flushes {
+    /// The flushes that this member started, by number.
     own: BTreeMap<u64, Flush>,
     /// Pending first-phase requests, by caller and flush number.
     seqno_requests: BTreeMap<(Uuid, u64), ReplyCondition>,
     /// Pending second-phase requests, each with its [`Status::incomplete`] so far.
     targets: BTreeMap<(Uuid, u64), (TargetWait, bool)>,
+    /// The number of the last flush that this member started.
     last: u64,
     /// Failures of this member's application since each member joined the view.
     failures_here: BTreeMap<Uuid, u64>,
+    /// Whether this member's application discards multicasts because it has chosen not to receive.
     not_receiving: bool,
     /// The failure count of each member that the last outcome accounted for.
     failures_reported: BTreeMap<Uuid, u64>,
@@ -81,6 +84,7 @@ impl Flushes {
 struct Flush {
     op: OpId,
     token: SendToken,
+    /// The deadline.
     until: Option<Time>,
     /// The members that have not replied in the first phase.
     unreplied: Vec<Uuid>,
@@ -92,7 +96,9 @@ struct Flush {
     awaited: Vec<Uuid>,
     /// The members that have reached the target, with their status.
     reached: Vec<(Uuid, Status)>,
+    /// The members without flush support that count as done because the target is stable.
     by_stability: Vec<Uuid>,
+    /// The members that left before reaching the target.
     left: Vec<Uuid>,
     repeat_at: Time,
 }
@@ -129,7 +135,8 @@ enum ReplyCondition {
 enum TargetWait {
     /// The messages up to these positions have been passed to the application.
     Receiving(Vec<(Uuid, i64)>),
-    /// The application has consumed the segments up to these ids.
+    /// The application has consumed each sender's messages up to the segment with this id (see
+    /// [`consumption`](super::consumption)).
     Consuming(Vec<(Source, u32)>),
 }
 

@@ -57,6 +57,7 @@ crate::attributes! {
 const ID_MASK: u16 = 0x3fff;
 pub(crate) const MAX_OUTSTANDING: usize = 0x2000;
 
+/// Timer for retransmitting messages whose acknowledgements are overdue.
 const REMIND: TimerKey = TimerKey(u64::MAX);
 /// Timer for notifying senders of messages that have arrived and wait for the application.
 const ARRIVAL_NOTICE: TimerKey = TimerKey(u64::MAX - 2);
@@ -66,6 +67,7 @@ const ARRIVAL_NOTICE: TimerKey = TimerKey(u64::MAX - 2);
 pub struct Rsvp {
     config: RsvpConfig,
     next_id: u16,
+    /// The synchronous sends whose id is in use, by id.
     syncs: BTreeMap<u16, PendingSync>,
     /// Messages that flow control has not admitted yet, by the key of their token.
     unadmitted: BTreeMap<u64, Unadmitted>,
@@ -80,6 +82,7 @@ pub struct Rsvp {
     /// Members whose failure no caller has seen. The next outcome reports it.
     unreported_failures: BTreeSet<Uuid>,
     reports: reports::Reports,
+    /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
     streams: Streams,
     acks: PendingAcks,
     flushes: Flushes,

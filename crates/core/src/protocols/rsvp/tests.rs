@@ -1,4 +1,6 @@
 //! Tests of how synchronous sends complete.
+//!
+//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
@@ -26,6 +28,7 @@ fn send(c: &mut Cluster, m: wire::Message, s: send::AckOptions) -> OpId {
     c.send_how(0, m, |send| send.sync = Some(s))
 }
 
+/// Returns a small multicast.
 fn cast() -> wire::Message {
     wire::Message::multicast(Body::bytes(&b"hello"[..]))
 }

@@ -25,17 +25,22 @@ pub(super) struct PendingSync {
     /// The id including the level bits, as sent.
     wire_id: i16,
     level: SyncLevel,
+    /// The deadline.
     pub(super) until: Option<Time>,
     /// When the message is next retransmitted to the awaited members.
     repeat_at: Time,
+    /// The addressees that have not responded.
     pub(super) awaited: Vec<Uuid>,
     /// The awaited members that reported that the message has arrived and waits for the
     /// application.
     received_by: Vec<Uuid>,
     acknowledged: Vec<Uuid>,
+    /// The JGroups members in `acknowledged` whose receipt the reliable layers reported instead.
     by_stability: Vec<Uuid>,
     failed: Vec<Uuid>,
+    /// The addressees that discarded the message because they have chosen not to receive.
     not_receiving: Vec<Uuid>,
+    /// The addressees that left before responding.
     left: Vec<Uuid>,
     /// The number of copies that flow control has not admitted yet.
     pub(super) unadmitted: u32,
@@ -124,6 +129,7 @@ impl Rsvp {
         if self.config.ack_on_delivery { SyncLevel::OnDeliver } else { SyncLevel::OnContiguous }
     }
 
+    /// Starts a synchronous send: assigns an id, adds the header and records the addressees.
     pub(super) fn begin(
         &mut self,
         msg: &mut Message,
@@ -244,6 +250,8 @@ impl Rsvp {
         Some(id)
     }
 
+    /// Returns the awaited members of the send with the earliest deadline. Sends without one come
+    /// first.
     pub(super) fn missing_longest(&self) -> Vec<Uuid> {
         let oldest = self.syncs.values().min_by_key(|s| s.until);
         oldest.map(|s| s.awaited.clone()).unwrap_or_default()

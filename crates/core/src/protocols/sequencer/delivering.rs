@@ -31,11 +31,11 @@ pub(super) struct Delivering {
     early: BTreeMap<Uuid, Vec<Message>>,
     /// The sequencer's stream from the first message of a member that joined in a view that this
     /// member skipped. It waits for the view that contains that member.
-    beyond: Vec<Message>,
+    awaiting_joiner_view: Vec<Message>,
     /// The sequencers that the installed view replaced.
     former: BTreeSet<Uuid>,
     /// Members of the view that were the sequencer of any earlier view and are not now.
-    relieved: BTreeSet<Uuid>,
+    past_sequencers: BTreeSet<Uuid>,
     /// Members that a merge brought back, until their first new message. The messages that they
     /// forward again before it may already have been delivered in this partition.
     reunited: BTreeSet<Uuid>,
@@ -101,9 +101,9 @@ impl Delivering {
             seen: Seen::new(window),
             accounts: Accounts::default(),
             early: BTreeMap::new(),
-            beyond: Vec::new(),
+            awaiting_joiner_view: Vec::new(),
             former: BTreeSet::new(),
-            relieved: BTreeSet::new(),
+            past_sequencers: BTreeSet::new(),
             reunited: BTreeSet::new(),
             reported: BTreeSet::new(),
         }
@@ -115,7 +115,7 @@ impl Delivering {
 
     /// Returns whether the sequencer's stream waits for a view.
     pub(super) fn waits(&self) -> bool {
-        !self.beyond.is_empty()
+        !self.awaiting_joiner_view.is_empty()
     }
 
     /// Returns whether messages that `by` has ordered will be delivered after a later view. Those
@@ -123,10 +123,11 @@ impl Delivering {
     pub(super) fn holds(&self, by: Uuid, sequencer: Option<Uuid>) -> bool {
         match sequencer == Some(by) {
             true => self.waits(),
-            false => self.early.contains_key(&by) && !self.relieved.contains(&by),
+            false => self.early.contains_key(&by) && !self.past_sequencers.contains(&by),
         }
     }
 
+    /// Returns the number of messages held until their sender becomes the sequencer.
     pub(super) fn early(&self) -> usize {
         self.early.values().map(Vec::len).sum()
     }
@@ -138,7 +139,7 @@ impl Delivering {
             true => view.subgroups.iter().all(|subgroup| subgroup.id != before.id),
             false => view.id.id.saturating_sub(before.id.id) > 1,
         };
-        let held = self.new_authors(before.coordinator(), &self.beyond);
+        let held = self.new_authors(before.coordinator(), &self.awaiting_joiner_view);
         skipped && held.chain(self.early_authors(view, local)).any(|m| view.contains(m))
     }
 
@@ -156,9 +157,9 @@ impl Delivering {
         self.new_authors(next, early.map_or(&[], Vec::as_slice))
     }
 
-    /// Returns whether `m` was the sequencer in an earlier view and is not in the installed one.
+    /// Returns whether `m` is a current member that was the sequencer but has been replaced.
     pub(super) fn is_departed_sequencer(&self, m: Uuid) -> bool {
-        self.relieved.contains(&m)
+        self.past_sequencers.contains(&m)
     }
 
     /// Translates the consumption of ordered messages into consumption on the sequencer's account.
@@ -181,8 +182,8 @@ impl Delivering {
         let next = view.coordinator();
         let ordered = view.subgroups.iter().map(View::coordinator).chain(former);
         self.former = ordered.filter(|m| *m != next).collect();
-        self.relieved.extend(&self.former);
-        self.relieved.retain(|m| *m != next && view.contains(*m));
+        self.past_sequencers.extend(&self.former);
+        self.past_sequencers.retain(|m| *m != next && view.contains(*m));
     }
 
     /// Drops held messages that have been delivered through another sequencer.
@@ -200,7 +201,7 @@ impl Delivering {
             let outdated =
                 messages.iter().take_while(|m| origin(*src, m).is_some_and(done)).count();
             messages.drain(..outdated).for_each(|m| settle(*src, m.receipt, cx));
-            if self.relieved.contains(src) {
+            if self.past_sequencers.contains(src) {
                 for m in messages.iter_mut().filter(|m| m.receipt.pool != Pool::Exempt) {
                     if origin(*src, m).is_some_and(|(of, n)| !cx.is_member(of) || done((of, n))) {
                         settle(*src, core::mem::take(&mut m.receipt), cx);
@@ -224,12 +225,13 @@ impl Delivering {
         for (src, messages) in core::mem::take(&mut self.early) {
             messages.iter().for_each(|m| settle(src, m.receipt, cx));
         }
-        self.beyond.clear();
+        self.awaiting_joiner_view.clear();
         self.former.clear();
-        self.relieved.clear();
+        self.past_sequencers.clear();
     }
 }
 
+/// Marks an undelivered message as consumed, which returns its credit to `from`.
 pub(super) fn settle(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
     if receipt.pool != Pool::Exempt {
         cx.mark_consumed(Consumed::one(from, receipt));
@@ -295,11 +297,11 @@ impl Sequencer {
         if before.is_some_and(|before| self.delivering.has_skipped(before, view, cx.local())) {
             cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
         }
-        let beyond = core::mem::take(&mut self.delivering.beyond);
+        let awaiting_joiner_view = core::mem::take(&mut self.delivering.awaiting_joiner_view);
         let before = before.unwrap_or(view);
         let src = before.coordinator();
         let mut senders: BTreeSet<Uuid> =
-            beyond.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
+            awaiting_joiner_view.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
         senders.extend(self.delivering.early_authors(view, cx.local()));
         let mut of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
@@ -309,7 +311,7 @@ impl Sequencer {
             cx.notify_app(AppEvent::FlushIncomplete { of });
         }
         cx.raise(Dir::Up, MembershipEvent::View(Arc::clone(view)));
-        self.deliver_all(src, beyond, cx);
+        self.deliver_all(src, awaiting_joiner_view, cx);
     }
 
     /// Delivers the messages that the sequencer of the new view ordered before this member
@@ -368,7 +370,7 @@ impl Sequencer {
         cx: &mut Cx<'_>,
     ) {
         if self.delivering.waits() && self.sequencer() == Some(src) {
-            return self.delivering.beyond.push(m);
+            return self.delivering.awaiting_joiner_view.push(m);
         }
         let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return };
         let SequencerHeader { kind, seqno, flush_ack } = *h;
@@ -381,7 +383,7 @@ impl Sequencer {
             }
             SequencerKind::WrappedBcast => match unwrap(&m) {
                 Some((sender, _)) if joins(sender, cx) && self.sequencer() == Some(src) => {
-                    return self.delivering.beyond.push(m);
+                    return self.delivering.awaiting_joiner_view.push(m);
                 }
                 Some((sender, inner)) => {
                     let mut inner = Message::from(inner);
@@ -492,13 +494,13 @@ impl Sequencer {
 /// stream.
 fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
     let sequencer = before.coordinator();
-    let retain_or_settle = |m: Uuid| view.contains(m) && view.together(local, m);
+    let in_same_partition = |m: Uuid| view.contains(m) && view.together(local, m);
     view.is_merge()
         && view.contains(sequencer)
-        && (view.coordinator() != sequencer || !retain_or_settle(sequencer))
+        && (view.coordinator() != sequencer || !in_same_partition(sequencer))
         && capabilities::is_rgroups(sequencer)
         && !capabilities::repairs_tails(local)
-        && before.members.iter().any(|m| *m != local && retain_or_settle(*m))
+        && before.members.iter().any(|m| *m != local && in_same_partition(*m))
 }
 
 /// Returns whether `m` is not a member yet and joins with the pending view.

@@ -1,5 +1,5 @@
 //! The sender's side: keeps this member's multicasts from submission until they come back in the
-//! ordered stream.
+//! ordered stream, that is, until this member receives the sequencer's multicast of them.
 //!
 //! They form one list in seqno order: first those that were sent to the sequencer (or, at the
 //! sequencer, to all members), then the unsent ones. With a new sequencer, sending restarts at the
@@ -431,6 +431,7 @@ impl Sequencer {
     }
 }
 
+/// Returns the id that all fragments of one message share, or `None` if `m` is not a fragment.
 fn fragment_id(m: &wire::Message) -> Option<i64> {
     fragment_of(m).map(|(id, _)| id)
 }

@@ -6,10 +6,10 @@
 //! sequencer changes, the remaining messages are forwarded to the next one, in order and before any
 //! new message, and receivers detect duplicates by the authors' own seqnos (`seen`).
 //!
-//! Tail repair, in a lower layer, ensures that the surviving members deliver the same part of a
-//! departed sequencer's stream. This layer keeps the streams of two sequencers apart: messages that
-//! a member orders (`delivering`) or is forwarded (`ordering`) wait until the view in which it is
-//! the sequencer is installed.
+//! A lower layer ensures that the surviving members deliver the same part of a departed sequencer's
+//! stream (tail repair). This layer keeps the streams of two sequencers apart: messages that a
+//! member orders (`delivering`) or is forwarded (`ordering`) wait until the view in which it is the
+//! sequencer is installed.
 //!
 //! Flow control works end to end: a forwarded message counts as consumed once the sequencer has
 //! multicast it, and the sequencer sends only as much as its slowest receiver has granted. At most
@@ -92,6 +92,7 @@ pub struct Sequencer {
     /// The message that was passed to flow control and is not admitted yet.
     in_flow_control: Option<BlockedMessage>,
     next_key: u64,
+    /// Tracks a refused message, so that its remaining fragments are discarded too.
     refused: FragmentRefusal,
     /// The maximum cost of a multicast in bytes, assuming that the sequencer is configured like
     /// this member.
@@ -129,8 +130,11 @@ struct Counters {
     received_broadcasts: u64,
     delivered: u64,
     duplicates: u64,
+    /// Forwards that were repeated after a timeout.
     repeated: u64,
+    /// This member's messages that the sequencer skipped.
     passed_over: u64,
+    /// Forwards that were dropped because they were sent before a merge.
     outdated: u64,
 }
 
@@ -159,6 +163,7 @@ impl Sequencer {
         self.view.as_ref().map(|v| v.coordinator())
     }
 
+    /// Returns whether `local` is the sequencer.
     fn orders(&self, local: Uuid) -> bool {
         self.sequencer() == Some(local)
     }
@@ -313,6 +318,7 @@ fn capacity_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendC
 #[derive(Debug)]
 struct Budget {
     dest: Option<Uuid>,
+    /// The remaining credit in bytes, or `None` before flow control is first queried.
     left: Option<u64>,
 }
 

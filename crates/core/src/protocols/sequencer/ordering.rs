@@ -41,6 +41,7 @@ pub(super) struct Ordering {
     chunk: BytesMut,
 }
 
+/// An entry in the sequencer's queue.
 #[derive(Debug)]
 enum Slot {
     /// This member's next message.
@@ -69,6 +70,7 @@ impl Forwarded {
         Consumed::one(self.from, self.receipt)
     }
 
+    /// Adds the message's credit to `settled`, the credit that the caller returns in one step.
     fn add_to(&self, settled: &mut Vec<Consumed>) {
         let c = self.consumed();
         if c.pool != Pool::Exempt && !settled.last_mut().is_some_and(|l| l.absorb(&c)) {
@@ -208,14 +210,16 @@ pub(super) fn view_number(view: &View) -> i64 {
     i64::try_from(view.id.id).unwrap_or(i64::MAX)
 }
 
+/// Returns whether the sender of `f` is in `view`. If not, returns the credit of `f` to it.
 fn retain_or_settle(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
-    let retain_or_settle = view.contains(f.from);
-    if !retain_or_settle {
+    let is_member = view.contains(f.from);
+    if !is_member {
         f.settle(cx);
     }
-    retain_or_settle
+    is_member
 }
 
+/// Marks `c` as consumed, which returns its credit, unless it is exempt from flow control.
 fn settle(c: Consumed, cx: &mut Cx<'_>) {
     if c.pool != Pool::Exempt {
         cx.mark_consumed(c);

@@ -1,4 +1,4 @@
-//! Total order for message runs (consecutive multicasts processed as a unit) (decision 045).
+//! Total order for message runs (consecutive multicasts processed as a unit; decision 045).
 //!
 //! Plain multicasts that are queued together are concatenated into one forward to an rgroups
 //! sequencer. The sequencer multicasts each separately, as JGroups does, but they pass through the

@@ -15,6 +15,7 @@ const MAX_FORMER: usize = 256;
 /// The delivered seqnos of all senders.
 #[derive(Debug)]
 pub(super) struct Seen {
+    /// The number of seqnos recorded individually per JGroups sender.
     window: usize,
     senders: BTreeMap<Uuid, Seqnos>,
     /// The senders that are not in the view, in order of departure.

@@ -42,15 +42,18 @@ pub(super) struct Uniform {
     passed: BTreeMap<Uuid, i64>,
 }
 
+/// The state that is reset at each view change.
 #[derive(Debug, Default)]
 struct InView {
     /// Whether this member has reported its position and no ordered message has arrived since.
     acknowledged: bool,
+    /// At the sequencer: the minimum position that it last multicast.
     announced: Option<i64>,
     /// Whether [`AppEvent::NotUniform`] was emitted.
     warned: bool,
 }
 
+/// Consecutive ordered messages that wait until every member has received them.
 #[derive(Debug)]
 struct Held {
     messages: Ordered,
@@ -230,6 +233,7 @@ impl Uniform {
     }
 }
 
+/// Returns the position that `of` has reported in `view`, if any.
 fn position(known: &BTreeMap<Uuid, Position>, of: Uuid, view: &View) -> Option<i64> {
     known.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
 }

@@ -2,7 +2,8 @@
 //!
 //! Exact arrival times are recorded only for the first multicast after a stability or after this
 //! member's last report. An age is therefore never too low, and too high by at most the time
-//! between two reports.
+//! between two reports. A multicast is *stable* once all members have reported its delivery, and a
+//! *stability* is the STABLE result that announces this.
 
 use crate::stack::query::Unstable;
 use crate::{ReferenceDigest, Time, Uuid, View};
@@ -12,14 +13,19 @@ use alloc::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct Ages(BTreeMap<Uuid, Age>);
 
+/// The unstable multicasts of one sender.
 #[derive(Debug)]
 struct Age {
+    /// The lowest unstable sequence number.
     oldest: i64,
+    /// The arrival time of `oldest`, or an earlier time.
     since: Time,
+    /// The highest sequence number received.
     highest: i64,
     /// The sequence number and arrival time of the first multicast after the last report, if one
     /// has arrived.
     newer: Option<(i64, Time)>,
+    /// Whether this member has sent a report since `since`.
     reported: bool,
 }
 

@@ -2,6 +2,10 @@
 //!
 //! The vector is resent to members that appear to have missed it. Any member that has the vector
 //! can resend it.
+//!
+//! The stability vector lists, per sender, the messages that all members have delivered. A member's
+//! report is its *vote*, and `base` is the number of the earlier vector against which the report is
+//! encoded as a delta (0: none).
 
 use super::form::Form;
 use super::round::Round;

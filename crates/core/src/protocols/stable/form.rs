@@ -1,4 +1,4 @@
-//! The two wire formats of reports and results.
+//! The two wire formats of STABLE's reports (a member's digest) and results (the stability vector).
 //!
 //! The JGroups format is a digest object that names all members. The reference format
 //! (`StablePayload` in the wire crate) contains only numbers. It is used if every member of the

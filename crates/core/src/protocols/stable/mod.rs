@@ -5,7 +5,8 @@
 //! received `max_bytes` of multicasts. Once all members of the view have reported, the coordinator
 //! distributes the *stability vector*: the lowest delivered and the highest received sequence
 //! number of each sender. All members then purge their windows. Reports and results for another
-//! view are ignored, and each view starts a new round.
+//! view are ignored, and each view starts a new round. Below, a report is also called a *vote*, and
+//! the distributed vector a *result* or a *stability*.
 //!
 //! If all members of the view support it, a report contains only sequence numbers, as a delta
 //! against a numbered vector ([`vectors`]). The new vector is then unicast to each member, as a
@@ -59,8 +60,11 @@ crate::attributes! {
     }
 }
 
+/// Timer for periodic reports.
 const GOSSIP: TimerKey = TimerKey(1);
+/// Timer for repeating a report by volume.
 const REPEAT: TimerKey = TimerKey(2);
+/// Timer for a deferred report by volume.
 const VOLUME: TimerKey = TimerKey(3);
 /// Initial delay before a report by volume is repeated if no stability follows. It doubles with
 /// each repetition.
@@ -77,7 +81,9 @@ const RESEND_PAUSE: Duration = Duration::from_millis(500);
 pub struct Stable {
     config: StableConfig,
     view: Option<Arc<View>>,
+    /// The wire format used in the current view.
     form: Form,
+    /// The view changes, merges and state transfers that currently suspend STABLE.
     suspensions: Suspensions,
     /// Multicast payload bytes since the last stability or report by volume.
     bytes: u64,
@@ -89,8 +95,11 @@ pub struct Stable {
     window_full: bool,
     /// The current round (coordinator only).
     round: Option<Round>,
+    /// The senders with unstable messages in the last round, each with its slowest receiver.
     held_back: Vec<HeldBack>,
+    /// The last stability vectors, which serve as bases for deltas.
     vectors: Vectors,
+    /// The age of each sender's oldest unstable multicast.
     ages: Ages,
     /// When the last vector was most recently resent to each member.
     resent_at: BTreeMap<Uuid, Time>,
@@ -114,7 +123,9 @@ struct Counters {
     unknown_payload: u64,
     malformed: u64,
     vectors_resent: u64,
+    /// Number of retransmission requests for messages that were already purged.
     asked_for_stable: u64,
+    /// Number of reports skipped because the windows did not match the view.
     incomplete: u64,
 }
 
@@ -162,6 +173,7 @@ impl Stable {
         }
     }
 
+    /// Schedules the next periodic report.
     fn gossip_later(&mut self, cx: &mut Cx<'_>) {
         let avg = self.config.desired_avg_gossip;
         if !avg.is_zero() {
@@ -191,11 +203,13 @@ impl Stable {
         }
     }
 
+    /// Returns whether `max_bytes` is reached.
     fn is_due(&self) -> bool {
         let limit = self.config.max_bytes.0;
         limit > 0 && self.bytes >= limit
     }
 
+    /// Sends a report by volume and schedules its repetition.
     fn report_volume(&mut self, cx: &mut Cx<'_>) {
         if self.is_suspended(cx.now) {
             // Retry by timer. Senders may be blocked until this report is sent, so no further

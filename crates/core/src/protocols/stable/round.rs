@@ -6,17 +6,21 @@ use crate::wire::SeqnoPair;
 use crate::{ReferenceDigest, Uuid, View};
 use alloc::vec::Vec;
 
-/// The votes of one round. Both vectors are indexed by rank in the view.
+/// The votes (reported digests) of one round. `votes` and `marks` are indexed by rank in the view.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// The base vector of each member's vote (0: no base), or `None` if the member has not voted.
+    /// The number of the stability vector against which each member encoded its vote (0: none), or
+    /// `None` if the member has not voted.
     votes: Vec<Option<u64>>,
+    /// Number of members that have voted.
     voted: usize,
     marks: Vec<Mark>,
 }
 
+/// The tally for one sender.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
+    /// The lowest delivered and the highest received sequence number reported so far.
     pair: SeqnoPair,
     /// The rank of a member that reported the lowest delivered sequence number.
     least_at: usize,

@@ -11,6 +11,7 @@ use crate::{ReferenceDigest, View};
 #[derive(Debug, Default)]
 pub(super) struct Vectors {
     last: Option<Vector>,
+    /// The vector before `last` (coordinator only).
     before: Option<Vector>,
 }
 

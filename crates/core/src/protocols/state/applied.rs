@@ -35,6 +35,7 @@ impl Applied {
         Self { senders: numbers.iter().map(|(m, p)| (m, sender(p))).collect() }
     }
 
+    /// Returns the highest applied seqno of each sender, as a digest.
     pub(super) fn numbers(&self) -> Digest {
         let pair = |s: &Sender| SeqnoPair { delivered: s.highest, received: s.highest };
         self.senders.iter().map(|(m, s)| (*m, pair(s))).collect()

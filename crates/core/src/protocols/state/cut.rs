@@ -193,9 +193,9 @@ impl History {
     /// also lists former members. A JGroups requester would create windows for them.
     pub(super) fn digest_for(&self, requester: Uuid, wanted: &Digest) -> Digest {
         let mut digest = self.delivered.clone();
-        let take_departed = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
+        let departed = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
         for (age, &(m, delivered)) in
-            take_departed.enumerate().filter(|_| capabilities::is_rgroups(requester))
+            departed.enumerate().filter(|_| capabilities::is_rgroups(requester))
         {
             if age < RECENT_FORMER || wanted.get(m).is_some() {
                 digest.set(m, SeqnoPair { delivered, received: delivered });

@@ -64,10 +64,12 @@ pub(super) struct Fetching {
     /// The last view delivered to the application.
     view: Option<Arc<View>>,
     pub(super) step: Step,
+    /// The failed attempts so far.
     tried: Vec<StateAttempt>,
     pub(super) held: Held,
 }
 
+/// The phase of the current attempt.
 #[derive(Debug)]
 pub(super) enum Step {
     /// A request is sent at `until`: to the provider `again`, or else to the next candidate.
@@ -106,11 +108,13 @@ impl Fetch {
 }
 
 impl Fetching {
+    /// Returns whether this operation has sent a request to `m`.
     fn asked(&self, m: Uuid) -> bool {
         let now = matches!(self.step, Step::Asked { provider, .. } if provider == m);
         now || self.tried.iter().any(|t| t.provider == m)
     }
 
+    /// Records a failed attempt with `provider`.
     pub(super) fn note(&mut self, provider: Uuid, outcome: StateOutcome) {
         let bytes = match &self.step {
             Step::Receiving(i) if i.provider == provider => i.arrived(),
@@ -359,7 +363,7 @@ impl StateTransfer {
     pub(super) fn on_refusal(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         self.provider_failed(src, failure_reason(m), cx);
         // STATE_EX ends the provider's transfer, so no further terminator follows.
-        self.unfinished.remove(&src);
+        self.aborted_providers.remove(&src);
     }
 
     pub(super) fn provider_failed(&mut self, src: Uuid, why: Arc<str>, cx: &mut Cx<'_>) {
@@ -393,10 +397,10 @@ impl StateTransfer {
                 // A provider that returns in a merge had excluded this member and discarded the
                 // request.
                 let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
-                let take_departed = a.step.provider().is_some_and(lost);
+                let provider_lost = a.step.provider().is_some_and(lost);
                 // The provider is no longer needed once it has sent the whole state.
                 let needed = !matches!(&a.step, Step::Receiving(i) if i.sent_all);
-                if take_departed && needed {
+                if provider_lost && needed {
                     self.ask_another(StateOutcome::Left, cx);
                 }
                 Flow::Stop
@@ -496,6 +500,7 @@ impl StateTransfer {
         }
     }
 
+    /// Delivers the held messages and views in order, without the messages that the state contains.
     fn release(&mut self, held: Held, cx: &mut Cx<'_>) {
         for item in held.into_items() {
             match item {

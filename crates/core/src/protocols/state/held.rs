@@ -135,6 +135,7 @@ pub(super) struct Contained {
 /// The messages of a batch that are not delivered because of a state.
 #[derive(Debug, Default)]
 pub(super) struct Filtered {
+    /// Their credit, which must still be returned to the sender.
     pub(super) owed: Vec<Consumed>,
     /// The number of these messages that are [`Inclusion::Missing`].
     pub(super) missing: u64,

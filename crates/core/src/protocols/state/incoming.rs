@@ -24,6 +24,7 @@ pub(super) struct Incoming {
     /// Bytes received. With STATE_SOCK, the application reads the connection and reports this
     /// count.
     arrived: u64,
+    /// Bytes that the application has consumed.
     taken: u64,
     /// The byte offset up to which the provider was allowed to send.
     granted: u64,

@@ -67,9 +67,10 @@ pub struct StateTransfer {
     attempts: u64,
     /// JGroups providers whose transfers this member aborted. They are unaware of that and still
     /// send STATE_EOF or STATE_EX, which must not be attributed to the next request.
-    unfinished: BTreeSet<Uuid>,
+    aborted_providers: BTreeSet<Uuid>,
     /// The messages that the last fetched state contains, some of which may still arrive.
     contained: fetch::Contained,
+    /// The requests for which this member is the provider.
     serving: Serving,
     counters: Counters,
 }
@@ -81,6 +82,7 @@ struct Counters {
     states_sent: u64,
     states_received: u64,
     refused: u64,
+    /// The number of multicasts that were discarded because of a fetched state.
     left_out: u64,
     bytes_sent: u64,
     bytes_received: u64,
@@ -94,7 +96,7 @@ impl StateTransfer {
             settings: config.into(),
             fetch: Fetch::Idle,
             attempts: 0,
-            unfinished: BTreeSet::new(),
+            aborted_providers: BTreeSet::new(),
             contained: fetch::Contained::default(),
             serving: Serving::default(),
             counters: Counters::default(),
@@ -130,7 +132,7 @@ impl StateTransfer {
                 continue;
             }
             let end = matches!(parsed.kind, StreamingKind::Eof | StreamingKind::Failure);
-            if end && self.unfinished.remove(&src) {
+            if end && self.aborted_providers.remove(&src) {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
                 continue;
             }
@@ -149,7 +151,7 @@ impl StateTransfer {
 
     fn close(&mut self, cx: &mut Cx<'_>) {
         self.end_fetch(StateEnd::Closed, cx);
-        self.unfinished.clear();
+        self.aborted_providers.clear();
         let open: Vec<Uuid> = self.serving.open.keys().copied().collect();
         for to in open {
             self.abandon(to, "the channel is closed", cx);
@@ -248,9 +250,9 @@ impl Protocol for StateTransfer {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.contained.contents.enter(view);
                 self.contained.applied.enter(view);
-                self.unfinished.retain(|m| view.contains(*m));
-                for take_departed in self.serving.take_departed(view) {
-                    self.abandon(take_departed, "the requester left the group", cx);
+                self.aborted_providers.retain(|m| view.contains(*m));
+                for requester in self.serving.take_departed(view) {
+                    self.abandon(requester, "the requester left the group", cx);
                 }
                 self.fetch_in_view(view, cx)
             }

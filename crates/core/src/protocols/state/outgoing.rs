@@ -39,6 +39,7 @@ pub(super) const CHUNK_TOKEN_BIT: u64 = 1 << 63;
 pub(super) struct Outgoing {
     pub(super) request: u64,
     queue: VecDeque<Bytes>,
+    /// Bytes sent so far.
     sent: u64,
     /// Whether the application supplied the state in one piece, in which case it gets no progress
     /// events.
@@ -47,9 +48,11 @@ pub(super) struct Outgoing {
     end: End,
     /// The last activity of the requester or the application.
     pub(super) last_activity: Time,
+    /// When the suspension of STABLE was last renewed.
     renewed: Time,
 }
 
+/// The mechanism that limits how much of the state is in flight.
 #[derive(Debug)]
 enum SendLimit {
     /// The window of an rgroups requester: its attempt and the byte offset up to which to send.
@@ -59,6 +62,7 @@ enum SendLimit {
     Credit { unadmitted: u64 },
 }
 
+/// Whether the application has supplied the whole state.
 #[derive(Debug)]
 enum End {
     /// The application has more data.

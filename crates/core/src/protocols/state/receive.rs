@@ -152,7 +152,7 @@ impl StateTransfer {
         let Step::Receiving(i) = step else { return };
         let (provider, attempt) = (i.provider, i.attempt);
         if !i.sent_all && !capabilities::is_rgroups(provider) && cx.is_member(provider) {
-            self.unfinished.insert(provider);
+            self.aborted_providers.insert(provider);
         }
         i.give_up().for_each(|owed| cx.mark_consumed(owed));
         let streamed = self.settings.dialect == Dialect::Streamed;

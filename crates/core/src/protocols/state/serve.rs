@@ -57,6 +57,7 @@ fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
 /// The requests that this member is serving.
 #[derive(Debug, Default)]
 pub(super) struct Serving {
+    /// The progress of each requester's pending request.
     pub(super) open: BTreeMap<Uuid, Step>,
     /// The latest attempt seen from each requester.
     pub(super) attempts: BTreeMap<Uuid, u64>,
@@ -66,6 +67,7 @@ pub(super) struct Serving {
     last_request: u64,
 }
 
+/// The phase of a request at the provider.
 #[derive(Debug)]
 pub(super) enum Step {
     /// The request waits for a cut, at most until `until`.

@@ -72,13 +72,15 @@ impl Content {
 #[derive(Debug)]
 pub(super) struct Bundler {
     max_size: usize,
-    open: BTreeMap<Target, Open>,
+    open: BTreeMap<Target, OpenFrame>,
 }
 
+/// A frame to which messages can still be added.
 #[derive(Debug)]
-struct Open {
+struct OpenFrame {
     dest: Option<Address>,
     content: Content,
+    /// Encoded length as a list, in bytes.
     size: usize,
     /// Whether the frame has regular messages with a payload, and so may be sent after control
     /// traffic.
@@ -117,7 +119,7 @@ impl Bundler {
         let expected = self.open.get(&target).map_or(1, |full| full.content.len());
         let mut messages = Vec::with_capacity(expected);
         messages.push(message);
-        let fresh = Open { dest, content: Content::Messages(messages), size, bulk };
+        let fresh = OpenFrame { dest, content: Content::Messages(messages), size, bulk };
         self.open.insert(target, fresh).map(|full| full.close(target))
     }
 
@@ -126,25 +128,31 @@ impl Bundler {
     pub(super) fn add_run(&mut self, run: MessageRun, cluster: &Bytes) -> Vec<ClosedFrame> {
         let (Some((prot, first)), src) = (run.numbers, run.src) else { return Vec::new() };
         let wrapped = run.order == Order::Wrapped;
-        let at = |number| RunStart { src, cluster: cluster.clone(), prot, first: number, wrapped };
+        let at = |seqno| RunStart { src, cluster: cluster.clone(), prot, first: seqno, wrapped };
         let mut closed = Vec::new();
         let mut open = self.open.remove(&Target::Group);
         let start = at(first);
-        let mut number = first;
+        let mut seqno = first;
         for payload in run.payloads {
-            let len = start.listed_len(number, &payload);
-            let full = |o: &mut Open| o.size + len > self.max_size || o.content.len() >= MAX_LISTED;
+            let len = start.listed_len(seqno, &payload);
+            let full =
+                |o: &mut OpenFrame| o.size + len > self.max_size || o.content.len() >= MAX_LISTED;
             if let Some(full) = open.take_if(full) {
                 closed.push(full.close(Target::Group));
             }
             let open = open.get_or_insert_with(|| {
                 let size = start.list_start_len();
-                Open { dest: None, content: Content::Run(at(number), Vec::new()), size, bulk: true }
+                OpenFrame {
+                    dest: None,
+                    content: Content::Run(at(seqno), Vec::new()),
+                    size,
+                    bulk: true,
+                }
             });
             open.size += len;
             open.bulk = true;
-            open.push_numbered(&start, number, payload);
-            number = number.wrapping_add(1);
+            open.push_numbered(&start, seqno, payload);
+            seqno = seqno.wrapping_add(1);
         }
         self.open.extend(open.map(|o| (Target::Group, o)));
         closed
@@ -158,28 +166,29 @@ impl Bundler {
     /// Closes all frames. Frames with only control traffic come first, so that heartbeats and
     /// acknowledgements do not wait behind bulk data.
     pub(super) fn close_all(&mut self) -> Vec<ClosedFrame> {
-        let mut all: Vec<(Target, Open)> = core::mem::take(&mut self.open).into_iter().collect();
+        let mut all: Vec<(Target, OpenFrame)> =
+            core::mem::take(&mut self.open).into_iter().collect();
         all.sort_by_key(|(_, open)| open.bulk);
         all.into_iter().map(|(target, open)| open.close(target)).collect()
     }
 }
 
-impl Open {
+impl OpenFrame {
     fn push(&mut self, message: Message) {
         self.split_run().push(message);
     }
 
-    /// Appends the message with seqno `number` from the run that begins with `start`.
-    fn push_numbered(&mut self, start: &RunStart, number: i64, payload: Bytes) {
+    /// Appends the message with this `seqno` from the run that begins with `start`.
+    fn push_numbered(&mut self, start: &RunStart, seqno: i64, payload: Bytes) {
         match &mut self.content {
             Content::Run(begun, payloads)
                 if (begun.prot, begun.wrapped) == (start.prot, start.wrapped)
-                    && number.wrapping_sub(begun.first) == payloads.len() as i64 =>
+                    && seqno.wrapping_sub(begun.first) == payloads.len() as i64 =>
             {
                 payloads.push(payload);
             }
             _ => {
-                let start = RunStart { first: number, ..start.clone() };
+                let start = RunStart { first: seqno, ..start.clone() };
                 let one = Content::Run(start, Vec::from([payload])).messages();
                 self.split_run().extend(one);
             }

@@ -1,7 +1,7 @@
 //! Transport configuration, with JGroups' attribute names.
 //!
-//! Socket settings are read by the edge and by drivers. The protocol itself uses the bundle size
-//! and the multicast mode.
+//! Socket settings are read by [`Node`](crate::node::Node) and by drivers. The protocol itself uses
+//! the bundle size and the multicast mode.
 
 use crate::attributes;
 use crate::stack::net::TransportKind;

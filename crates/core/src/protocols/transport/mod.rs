@@ -46,6 +46,7 @@ pub struct Transport {
     config: TransportConfig,
     running: bool,
     bundler: Bundler,
+    /// Unicasts that wait for the physical address of their destination.
     unresolved: Unresolved,
     /// The last view whose event reached this layer. Frames filled before that event are sent to
     /// the previous view.
@@ -57,10 +58,15 @@ pub struct Transport {
 
 #[derive(Debug, Default)]
 struct Counters {
+    /// Messages sent.
     sent: u64,
+    /// Messages received.
     received: u64,
+    /// Bytes sent.
     bytes: u64,
+    /// Frames sent.
     frames: u64,
+    /// Frames sent that held more than one message.
     lists: u64,
 }
 

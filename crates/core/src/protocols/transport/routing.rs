@@ -78,6 +78,7 @@ impl Transport {
         cx.group().addresses.physical(m)
     }
 
+    /// Adds a message to the open frame of `target`, and transmits any frame that this closes.
     fn bundle(&mut self, target: Target, m: Message, cx: &mut Cx<'_>) {
         let src = Address::from(cx.local());
         let alone = m.body.needs_own_packet();

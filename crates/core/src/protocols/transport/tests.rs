@@ -159,14 +159,17 @@ fn with_sender(from: u64, mut m: wire::Message) -> wire::Message {
     m
 }
 
+/// Returns a multicast of `n` bytes.
 fn to_all(n: usize) -> wire::Message {
     wire::Message::multicast(Body::bytes(alloc::vec![1; n]))
 }
 
+/// Returns a unicast of `n` bytes to member `m`.
 fn to(m: u64, n: usize) -> wire::Message {
     wire::Message::unicast(id(m), Body::bytes(alloc::vec![1; n]))
 }
 
+/// Returns a transport header.
 fn tp(cluster: &'static [u8], rtt: Rtt) -> Header {
     Header::Tp(TpHeader { cluster: Some(Bytes::from_static(cluster)), rtt })
 }

@@ -18,10 +18,12 @@ pub(super) struct Unresolved {
 
 #[derive(Debug)]
 struct Queue {
+    /// The messages, each with its encoded length in bytes.
     messages: VecDeque<(Message, usize)>,
     bytes: usize,
+    /// The time at which the queue was created.
     since: Time,
-    asked: Option<Time>,
+    last_lookup: Option<Time>,
 }
 
 impl Unresolved {
@@ -50,7 +52,7 @@ impl Unresolved {
             messages: VecDeque::new(),
             bytes: 0,
             since: now,
-            asked: None,
+            last_lookup: None,
         });
         q.messages.push_back((message, len));
         q.bytes += len;
@@ -67,9 +69,9 @@ impl Unresolved {
     /// Returns whether a lookup of `m` is due because of its queued messages, and records it if so.
     pub(super) fn ask(&mut self, m: Uuid, now: Time) -> bool {
         let Some(q) = self.queues.get_mut(&m) else { return false };
-        let due = q.asked.is_none_or(|at| now.since(at) >= Self::ASK_EVERY);
+        let due = q.last_lookup.is_none_or(|at| now.since(at) >= Self::ASK_EVERY);
         if due {
-            q.asked = Some(now);
+            q.last_lookup = Some(now);
         }
         due
     }

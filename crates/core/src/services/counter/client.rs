@@ -19,8 +19,10 @@ pub(super) type LocalRequest = (CounterOwner, String, CounterOperation);
 #[derive(Debug)]
 pub(super) struct Client {
     timeout: Duration,
+    /// The last assigned request id.
     last: i64,
     pending: BTreeMap<i64, Pending>,
+    /// Requests for the coordinator, if that is this member.
     to_self: Vec<LocalRequest>,
     view: Option<Arc<View>>,
     /// While set, no request is sent. A new JGroups coordinator drops requests until it announces
@@ -34,10 +36,12 @@ struct Counters {
     asked: u64,
     resent: u64,
     timed_out: u64,
+    /// Operations that ended with [`CounterFailure::Unknown`].
     unknown: u64,
     late: u64,
 }
 
+/// An operation in progress.
 #[derive(Debug)]
 struct Pending {
     token: SendToken,
@@ -46,6 +50,7 @@ struct Pending {
     initial: i64,
     action: CounterAction,
     step: RequestPhase,
+    /// The deadline.
     until: Time,
     /// The coordinator to which the request was last sent, and when.
     asked: Option<(Uuid, Time)>,
@@ -64,6 +69,7 @@ enum RequestPhase {
 }
 
 impl Pending {
+    /// Returns the request to send in the current phase.
     fn ask(&self) -> CounterOperation {
         match (self.step, self.action) {
             (RequestPhase::Create(_), _) => CounterOperation::GetOrCreate(self.initial),

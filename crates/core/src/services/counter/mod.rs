@@ -156,6 +156,7 @@ pub const MAX_NAME: usize = 32_768;
 pub struct Counter {
     client: Client,
     server: Server,
+    /// The number of malformed payloads received.
     unreadable: u64,
 }
 

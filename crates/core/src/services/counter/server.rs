@@ -43,6 +43,7 @@ struct Counters {
     executed: u64,
     duplicates: u64,
     dropped: u64,
+    /// The number of times that this member collected the tables as a new coordinator.
     gathered: u64,
     backups_silent: u64,
 }
@@ -57,6 +58,7 @@ enum Role {
     Serving(Coordinator),
 }
 
+/// The replication state of a coordinator that serves requests.
 #[derive(Debug, Default)]
 struct Coordinator {
     /// The seqno of the last change.
@@ -68,6 +70,7 @@ struct Coordinator {
 
 #[derive(Debug)]
 struct Backup {
+    /// The seqno of the last change that the backup has acknowledged.
     acked: u64,
     kind: BackupKind,
 }
@@ -77,6 +80,7 @@ enum BackupKind {
     /// An rgroups backup, which acknowledges changes.
     Rgroups,
     /// A JGroups backup. `asked` is the seqno and time of its pending reconciliation request.
+    /// `silent` is set once that request has timed out; responses then no longer wait for it.
     Java { asked: Option<(u64, Time)>, silent: bool },
 }
 

@@ -41,7 +41,9 @@ pub(super) enum Outcome {
 pub(super) struct Change {
     pub(super) name: String,
     pub(super) state: State,
+    /// The member that made the request.
     pub(super) owner: Uuid,
+    /// The owner's id of the request.
     pub(super) request: i64,
     /// The value returned to the client.
     pub(super) value: i64,
@@ -51,6 +53,7 @@ pub(super) struct Change {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Table {
     pub(super) counters: BTreeMap<String, State>,
+    /// The returned value and version, by requesting member and request id.
     answered: BTreeMap<Uuid, BTreeMap<i64, (i64, i64)>>,
 }
 
@@ -235,7 +238,7 @@ impl Encode for Table {
         w.u32(self.answered.len() as u32);
         for (owner, outcomes) in &self.answered {
             owner.encode(w);
-            // At most REMEMBERED.
+            // The length is at most `MAX_OUTCOMES`, so it fits.
             w.u16(outcomes.len() as u16);
             for (request, (value, version)) in outcomes {
                 w.i64(*request);

@@ -1,5 +1,5 @@
 //! The lock client, which tracks the locks that this member holds and waits for, and reports
-//! losses.
+//! losses. A claim describes one such lock to the server of a new view.
 
 use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::status::Queries;
@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) struct Client {
     max_requests: u32,
+    /// The last assigned request id.
     last: RequestId,
     requests: BTreeMap<RequestId, Request>,
     view: Option<Arc<View>>,
@@ -26,6 +27,7 @@ pub(super) struct Client {
     /// The claims sent to this view's server, retained until it responds with `Ready`.
     claims: Option<Vec<Claim>>,
     queries: Queries,
+    /// Messages for the lock server, if that is this member.
     to_self: Vec<LockPayload>,
     counters: Counters,
 }
@@ -47,6 +49,8 @@ struct Request {
     state: State,
 }
 
+/// The phase of a request. `token` completes the application's operation, `fence` is the fencing
+/// token, `ticket` is the position in the server's queue, and `until` is the deadline.
 #[derive(Debug)]
 enum State {
     Waiting {
@@ -413,6 +417,7 @@ impl Client {
         true
     }
 
+    /// Fails a pending acquisition and cancels its request at the server.
     fn give_up(&mut self, request_id: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
         let Some(entry) = self.requests.get_mut(&request_id) else { return };
         let was = core::mem::replace(&mut entry.state, State::Releasing { token: None });
@@ -521,6 +526,7 @@ impl Request {
         }
     }
 
+    /// Returns the deadline of a pending acquisition.
     fn until(&self) -> Option<Time> {
         match self.state {
             State::Waiting { until, .. } | State::Granted { until, .. } => until,

@@ -210,6 +210,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Lock {
     client: Client,
     server: Server,
+    /// The number of malformed payloads received.
     unreadable: u64,
 }
 

@@ -26,9 +26,12 @@ pub(super) struct Server {
     /// The times of this server's grants in the previous view, by fencing token. They are carried
     /// over to the holders of the next view.
     granted_at: BTreeMap<u64, Time>,
+    /// Messages for views that are not installed yet.
     early: Vec<(Uuid, LockPayload)>,
+    /// Messages for this member's own client.
     to_self: Vec<LockPayload>,
     granted: u64,
+    /// The number of claims to a held lock that were rejected because it had no free permit.
     conflicts: u64,
 }
 
@@ -46,6 +49,7 @@ enum Role {
 /// Whether the entry is a semaphore, and its name. The number of permits is not part of the key.
 type Key = (bool, String);
 
+/// The holders and waiters of one lock or semaphore.
 #[derive(Debug)]
 struct Entry {
     permits: u32,
@@ -195,6 +199,7 @@ impl Server {
         })
     }
 
+    /// Handles the report of the locks that `from` holds and waits for in this view.
     fn claims(&mut self, from: Uuid, list: Vec<Claim>, cx: &mut Cx<'_>) {
         match &mut self.role {
             Role::None => {}
@@ -246,6 +251,7 @@ impl Server {
         table.values().any(|e| !e.queue.is_empty() && e.holders.len() < e.permits as usize)
     }
 
+    /// Assigns the next fencing token or queue position.
     fn next(&mut self) -> u64 {
         self.last += 1;
         self.last

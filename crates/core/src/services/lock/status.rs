@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 /// The pending queries.
 #[derive(Debug, Default)]
 pub(super) struct Queries {
+    /// The last assigned query id.
     last: RequestId,
     open: BTreeMap<RequestId, PendingQuery>,
 }
@@ -21,6 +22,7 @@ struct PendingQuery {
     op: OpId,
     token: SendToken,
     name: LockName,
+    /// The deadline.
     until: Time,
 }
 
@@ -72,10 +74,12 @@ impl Queries {
         self.end(|_| true, why, cx);
     }
 
+    /// Returns the earliest deadline.
     pub(super) fn until(&self) -> Option<Time> {
         self.open.values().map(|q| q.until).min()
     }
 
+    /// Fails the queries that `is` selects. Returns whether there were any.
     fn end(
         &mut self,
         is: impl Fn(&PendingQuery) -> bool,

@@ -14,6 +14,7 @@ use alloc::boxed::Box;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Decides from its sender and receiver whether a message is dropped.
 type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
 /// The result of an operation, or the loss of its lock.
@@ -25,6 +26,7 @@ enum Outcome {
     Status(Result<LockStatus, LockFailure>),
 }
 
+/// A test group whose members run LOCK.
 struct Locks {
     members: Vec<TestStack>,
     outcomes: Vec<Vec<(OpId, Outcome)>>,
@@ -60,13 +62,13 @@ impl Locks {
         self.members[i].stack.local()
     }
 
-    fn view(&self, request_id: u64, indices: &[usize]) -> View {
+    fn view(&self, number: u64, indices: &[usize]) -> View {
         let ids: Vec<Uuid> = indices.iter().map(|i| self.id(*i)).collect();
-        View::new(request_id, ids[0], ids)
+        View::new(number, ids[0], ids)
     }
 
-    fn install(&mut self, request_id: u64, indices: &[usize]) {
-        let view = self.view(request_id, indices);
+    fn install(&mut self, number: u64, indices: &[usize]) {
+        let view = self.view(number, indices);
         self.install_view(view, indices);
     }
 
@@ -78,10 +80,10 @@ impl Locks {
         self.step();
     }
 
-    fn merge(&mut self, request_id: u64, partitions: &[&[usize]]) {
+    fn merge(&mut self, number: u64, partitions: &[&[usize]]) {
         let all: Vec<usize> = partitions.concat();
-        let subgroups = partitions.iter().map(|p| self.view(request_id - 1, p)).collect();
-        let view = View { subgroups, ..self.view(request_id, &all) };
+        let subgroups = partitions.iter().map(|p| self.view(number - 1, p)).collect();
+        let view = View { subgroups, ..self.view(number, &all) };
         self.install_view(view, &all);
     }
 
@@ -91,10 +93,11 @@ impl Locks {
         self.step();
     }
 
-    fn acquire(&mut self, i: usize, name: LockName, within: Option<Duration>) -> OpId {
+    fn acquire(&mut self, i: usize, name: LockName, timeout: Option<Duration>) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
-        self.submit(i, Acquire { name, wait: within != Some(Duration::ZERO) }.command(op, within));
+        let wait = timeout != Some(Duration::ZERO);
+        self.submit(i, Acquire { name, wait }.command(op, timeout));
         op
     }
 
@@ -109,6 +112,7 @@ impl Locks {
         op
     }
 
+    /// Starts a status query at member `i`.
     fn ask(&mut self, i: usize, timeout: Duration) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
@@ -168,6 +172,7 @@ impl Locks {
         }
     }
 
+    /// Sets the primary status of member `i`'s view, valid for `lasts`.
     fn claim(&mut self, i: usize, primary_status: PrimaryStatus, lasts: Duration) {
         let until = self.members[i].now + lasts;
         let claim =

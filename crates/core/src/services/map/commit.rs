@@ -24,7 +24,9 @@ pub struct Commit {
 
 #[derive(Debug)]
 enum CommitPhase {
+    /// The change is not sent yet; probes wait for the replica to be in sync.
     Waiting,
+    /// The RPC that carries the change is in progress.
     Changing,
     /// The change was applied with this result, which a probe must confirm.
     Confirming(Value),
@@ -110,6 +112,7 @@ impl Commit {
         }
     }
 
+    /// Derives the change's result from the responses. `missing` lists the unsuccessful ones.
     fn answer(
         &self,
         responses: &[MemberResponse],

@@ -21,8 +21,9 @@ pub(super) struct Summary {
     /// The number of the last primary view that the replica derives from, plus one. 0 if there is
     /// none.
     pub(super) lineage: u64,
-    /// Whether the member was excluded, or was in a partition that yields in a merge.
+    /// Whether the member was excluded, or was in a partition whose replica a merge discards.
     pub(super) yields: bool,
+    /// The hash of the replica's entries.
     pub(super) fingerprint: u64,
 }
 

@@ -44,7 +44,7 @@ pub struct Difference {
     pub now: Option<Value>,
 }
 
-/// A key that had a different value in a partition that yielded in a merge.
+/// A key that had a different value in a partition whose replica was discarded in a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     /// The key.
@@ -208,6 +208,7 @@ impl Replica {
         Ok(old.lost_to(self))
     }
 
+    /// Returns the entries in which this replica differs from `new`, which replaces it.
     fn lost_to(self, new: &Replica) -> Vec<Lost> {
         let added =
             new.entries.iter().filter(|(encoded_key, _)| !self.entries.contains_key(*encoded_key));

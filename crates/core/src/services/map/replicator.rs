@@ -46,10 +46,12 @@ pub enum ReplicatorAction {
 pub struct SyncStatus {
     /// The current view, if the replica is known to be the surviving one in that view.
     pub in_step: Option<ViewId>,
-    /// The number of times that the replica has yielded to another.
+    /// The number of times that the replica, or its history, was replaced by another member's.
     pub generation: u64,
 }
 
+/// The progress of the replica comparison in the current view. The surviving replica is the one
+/// that all members adopt, and its holders are the members that already have it.
 #[derive(Debug)]
 enum SyncPhase {
     /// A view was installed. Announcements wait until any running fetch has ended and it is known
@@ -92,7 +94,8 @@ pub struct Replicator {
     /// The holders from which the running fetch gets its state. Empty for the initial fetch.
     sources: Vec<Uuid>,
     held_responses: VecDeque<(u64, CallAnswer)>,
-    duties: VecDeque<ReplicatorAction>,
+    /// The actions that [`Replicator::poll`] has yet to return.
+    pending_actions: VecDeque<ReplicatorAction>,
 }
 
 impl Replicator {
@@ -116,7 +119,7 @@ impl Replicator {
             merged: None,
             sources: Vec::new(),
             held_responses: VecDeque::new(),
-            duties: VecDeque::new(),
+            pending_actions: VecDeque::new(),
         }
     }
 
@@ -147,7 +150,7 @@ impl Replicator {
 
     /// Returns the next action. After every input, call this until it returns `None`.
     pub fn poll(&mut self) -> Option<ReplicatorAction> {
-        self.duties.pop_front()
+        self.pending_actions.pop_front()
     }
 
     /// Returns whether a request is for the map.
@@ -181,17 +184,17 @@ impl Replicator {
             }
             Invocation::Values(_) | Invocation::Bytes { .. } => CallAnswer::NoSuchMethod,
         };
-        self.duties.push_back(ReplicatorAction::Answer(r.request, answer));
+        self.pending_actions.push_back(ReplicatorAction::Answer(r.request, answer));
     }
 
     fn apply(&mut self, request: u64, change: Change) {
         let applied = self.replica.apply(change);
-        self.duties.extend(applied.differences.into_iter().map(ReplicatorAction::Changed));
+        self.pending_actions.extend(applied.differences.into_iter().map(ReplicatorAction::Changed));
         self.held_responses.push_back((request, CallAnswer::Done(Reply::Value(applied.reply))));
         if self.held_responses.len() > MAX_HELD_RESPONSES
             && let Some((oldest, _)) = self.held_responses.pop_front()
         {
-            self.duties.push_back(ReplicatorAction::Answer(
+            self.pending_actions.push_back(ReplicatorAction::Answer(
                 oldest,
                 failed("the replica is not in sync yet"),
             ));
@@ -211,7 +214,7 @@ impl Replicator {
             let java: Vec<Uuid> = view.members.iter().copied().filter(keeps).collect();
             if !java.is_empty() {
                 let why = "JGroups members keep their own map in a merge";
-                self.duties.push_back(ReplicatorAction::Diverged(java, why.into()));
+                self.pending_actions.push_back(ReplicatorAction::Diverged(java, why.into()));
             }
             self.merged = Some(partition.members);
         }
@@ -248,7 +251,7 @@ impl Replicator {
             *answer = CallAnswer::Failed(Failure::CoveredByState);
         }
         if !self.sources.is_empty() {
-            self.duties.push_back(ReplicatorAction::Merged(take(&mut self.sources), lost));
+            self.pending_actions.push_back(ReplicatorAction::Merged(take(&mut self.sources), lost));
         }
         if let SyncPhase::Fetching(choice, _) = &self.stage {
             self.merged = None;
@@ -305,7 +308,7 @@ impl Replicator {
             _ => {}
         }
         if matches!(self.stage, SyncPhase::InSync) {
-            self.duties.extend(
+            self.pending_actions.extend(
                 self.held_responses
                     .drain(..)
                     .map(|(to, answer)| ReplicatorAction::Answer(to, answer)),
@@ -316,7 +319,7 @@ impl Replicator {
     fn announce(&mut self, announcement: Announcement, view: &View) {
         let ask = Invocation::Values(announcement.to_call(view.id));
         let call = Call { to: None, ask, wait: Wait::None, flags: Flags::empty(), filter: None };
-        self.duties.push_back(ReplicatorAction::Call(call));
+        self.pending_actions.push_back(ReplicatorAction::Call(call));
     }
 
     /// Derives the choice from the views alone, for groups that do not compare replicas.
@@ -329,6 +332,7 @@ impl Replicator {
         Choice { lineage: self.lineage, holders }
     }
 
+    /// Adopts the chosen replica, and fetches it unless this member already has it.
     fn follow(&mut self, choice: Choice) -> SyncPhase {
         if !choice.holders.contains(&self.local) {
             return self.fetch(choice, Vec::new());
@@ -337,20 +341,20 @@ impl Replicator {
         // with the surviving history.
         self.generation += u64::from(self.yields || self.lineage < choice.lineage);
         if self.merged.take().is_some() {
-            self.duties.push_back(ReplicatorAction::Merged(choice.holders, Vec::new()));
+            self.pending_actions.push_back(ReplicatorAction::Merged(choice.holders, Vec::new()));
         }
         self.enter_sync(choice.lineage)
     }
 
     fn fetch(&mut self, choice: Choice, failures: Vec<String>) -> SyncPhase {
         if let Some(next) = choice.holders.get(failures.len()) {
-            self.duties.push_back(ReplicatorAction::Fetch(*next));
+            self.pending_actions.push_back(ReplicatorAction::Fetch(*next));
             self.sources.clone_from(&choice.holders);
             (self.fetch_running, self.yields) = (true, true);
             return SyncPhase::Fetching(choice, failures);
         }
         let why = format!("failed to fetch the surviving replica: {}", failures.join("; "));
-        self.duties.push_back(ReplicatorAction::Diverged(choice.holders.clone(), why));
+        self.pending_actions.push_back(ReplicatorAction::Diverged(choice.holders.clone(), why));
         if self.compares() {
             return SyncPhase::FetchFailed(choice);
         }

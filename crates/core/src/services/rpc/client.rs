@@ -46,17 +46,21 @@ struct Counters {
     timed_out: u64,
     withdrawn: u64,
     answers: u64,
+    /// Responses that arrived after their RPC or target was resolved.
     late: u64,
+    /// Responses with an unassigned id, or from a member that is not a target.
     foreign: u64,
     unreadable: u64,
 }
 
+/// An RPC in progress.
 #[derive(Debug)]
 struct Pending {
     token: SendToken,
     op: OpId,
     wait: Wait,
     filter: Option<Filter>,
+    /// The wire format of the request and its responses.
     form: Form,
     targets: Vec<Target>,
     /// The view from which the targets were taken.
@@ -71,12 +75,14 @@ struct Target {
     state: State,
 }
 
+/// The progress of an RPC at one target.
 #[derive(Debug)]
 enum State {
     /// The request waits for flow control.
     Waiting,
     /// The request was sent.
     Called,
+    /// The target is resolved, with this result.
     Decided(Status),
 }
 

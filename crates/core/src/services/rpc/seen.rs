@@ -19,6 +19,7 @@ const MAX_FORMER: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     callers: BTreeMap<Uuid, SeenIds>,
+    /// The highest request id of each departed caller.
     former: BTreeMap<Uuid, i64>,
     /// The keys of `former`, in order of departure.
     left: VecDeque<Uuid>,

@@ -25,9 +25,11 @@ use alloc::string::String;
 /// The running requests of all callers.
 #[derive(Debug, Default)]
 pub(crate) struct Serving {
+    /// The last local id assigned to a request.
     last: u64,
     running: BTreeMap<u64, Running>,
     running_bytes: u64,
+    /// The request ids seen from each caller, for deduplication.
     seen: Seen,
     counters: Counters,
 }
@@ -46,6 +48,7 @@ struct Counters {
 #[derive(Debug)]
 struct Running {
     to: Caller,
+    /// The caller's deadline, if the request carries one.
     until: Option<Time>,
     bytes: u64,
 }

@@ -1,4 +1,6 @@
 //! Tests of RPC completion and request execution, in virtual time.
+//!
+//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use super::client::correlator;
 use super::*;
@@ -72,6 +74,7 @@ fn answer(c: &mut Cluster, i: usize, answer: CallAnswer) {
     c.step();
 }
 
+/// Returns the status of each target, if the RPC `op` of member `i` has ended.
 fn ended(c: &Cluster, i: usize, op: OpId) -> Option<Vec<Status>> {
     let outcome = c.result(i, op)?.clone().output::<Call>().expect("the RPC was not refused");
     Some(outcome.rows.into_iter().map(|r| r.status).collect())

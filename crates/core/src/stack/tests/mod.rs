@@ -134,6 +134,7 @@ impl Protocol for Scripted {
     }
 }
 
+/// The interests of a layer that is called for every input.
 const EVERYTHING: Interests = Interests {
     payloads: Traffic::None,
     down: Traffic::Both,
@@ -145,6 +146,7 @@ const EVERYTHING: Interests = Interests {
     deferrable_timers: false,
 };
 
+/// The interests of a layer that every message and event bypasses.
 const NOTHING: Interests = Interests {
     payloads: Traffic::None,
     down: Traffic::None,
@@ -203,7 +205,7 @@ impl Builder {
         self.layer(name, EVERYTHING, |_, _| Flow::Pass)
     }
 
-    fn build(self) -> Run {
+    fn build(self) -> ScriptedStack {
         let env = Env {
             local: id(1),
             name: "M1".into(),
@@ -211,11 +213,11 @@ impl Builder {
             seed: 1,
             tracing: true,
         };
-        Run { stack: Stack::new(self.layers, env), log: self.log }
+        ScriptedStack { stack: Stack::new(self.layers, env), log: self.log }
     }
 
     /// Builds and starts the stack, and clears its log.
-    fn start(self) -> Run {
+    fn start(self) -> ScriptedStack {
         let mut run = self.build();
         run.connect();
         let _ = run.calls_and_returns();
@@ -224,12 +226,12 @@ impl Builder {
 }
 
 /// A stack of scripted layers.
-struct Run {
+struct ScriptedStack {
     stack: Stack,
     log: Log,
 }
 
-impl Run {
+impl ScriptedStack {
     fn connect(&mut self) {
         let cluster = Bytes::from_static(b"test");
         self.stack.submit(Time::ZERO, Command::Connect { cluster });
@@ -255,6 +257,7 @@ impl Run {
         self.stack.inject_event(Time::ZERO, from, dir, ev);
     }
 
+    /// Passes a packet from the network to the stack.
     fn packet(&mut self) {
         let body = wire::FrameBody::Single(numbered(0).wire);
         let frame = wire::Frame { version: wire::Version::CURRENT, multicast: true, body };

@@ -52,6 +52,7 @@ pub(crate) struct CommandQueue {
     local: Uuid,
     state: Mutex<State>,
     next_op: AtomicU64,
+    /// Whether the driver is waiting and must be woken for a new request.
     asleep: AtomicBool,
     waker: Waker,
     pub(crate) replies: Replies,
@@ -60,6 +61,7 @@ pub(crate) struct CommandQueue {
 /// The outcome of [`CommandQueue::attempt`].
 #[derive(Debug)]
 pub(crate) enum Attempt {
+    /// The message was queued.
     Admitted,
     /// The message has to wait for credit, from this member if it is known.
     NoCredit(wire::Message, Option<Address>),
@@ -116,7 +118,8 @@ impl CommandQueue {
         }
     }
 
-    /// Queues a message if its send window admits it; see [`SendWindows::admit`] for `oversize`.
+    /// Queues a message if its send window admits it. See [`SendWindows::admit`] for `oversize`.
+    /// `QueueId::Free` is the queue of messages without flow control.
     pub(crate) fn attempt(
         &self,
         (queue, cost): Charge,

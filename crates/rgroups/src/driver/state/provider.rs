@@ -34,6 +34,7 @@ pub struct StateResponder {
 pub(super) struct RequestHandle {
     pub(super) shared: Arc<Shared>,
     pub(super) request: u64,
+    /// The requester.
     pub(super) by: Address,
 }
 
@@ -176,6 +177,7 @@ pub(crate) struct SendProgress {
 #[derive(Debug, Default)]
 struct ProgressState {
     sent: u64,
+    /// The reason for which the transfer was aborted, if it was.
     abort: Option<Arc<str>>,
     writer: Option<Waker>,
 }
@@ -230,6 +232,7 @@ pub struct StateWriter {
     sink: Sink,
     /// Coalesces small writes.
     buffer: BytesMut,
+    /// Bytes passed to the sink so far.
     accepted: u64,
     finished: bool,
 }

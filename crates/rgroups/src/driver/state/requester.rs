@@ -177,7 +177,9 @@ pub struct StateReader {
     provider: Option<Address>,
     /// Bytes returned in the current attempt. The last chunk may still be in use.
     returned: u64,
+    /// The value of `returned` that was last reported to the stack.
     reported: u64,
+    /// Bytes returned in all attempts.
     total: u64,
     /// Accumulates the state for [`StateReader::read_to_end`].
     assembled: Option<Collected>,
@@ -341,6 +343,7 @@ impl StateReader {
         }
     }
 
+    /// Builds the command that reports the reader's progress in the current attempt.
     fn taken(&self, taken: Taken) -> TakeState {
         TakeState { op: self.op, attempt: self.attempt, taken }
     }

@@ -39,8 +39,10 @@ const ADDRESS_LEN: usize = 17;
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     bound: SocketAddr,
+    /// The address given to requesters; differs from `bound` if an external one is configured.
     announced: SocketAddr,
     stopped: AtomicBool,
+    /// The number of connections that have not sent their address yet.
     unidentified: AtomicUsize,
     /// The requesters that are expected to connect.
     expected: Mutex<HashMap<Uuid, mpsc::Sender<TcpStream>>>,
@@ -137,6 +139,7 @@ impl Acceptor {
 pub(super) struct SocketWriter {
     /// The size of each write, in bytes.
     pub(super) buffer: usize,
+    /// Passes chunks to the thread. Dropping it marks the end of the state.
     pieces: Option<mpsc::Sender<Bytes>>,
     done: Option<oneshot::Receiver<()>>,
 }

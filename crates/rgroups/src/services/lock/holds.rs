@@ -8,7 +8,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The guards of one member, by the operation that acquired the lock.
+/// The loss notification channels of a member's lock guards, keyed by the operation that acquired
+/// the lock.
 #[derive(Debug, Default)]
 pub(super) struct Holds(Mutex<Watchers>);
 
@@ -36,6 +37,7 @@ impl Holds {
         receiver
     }
 
+    /// Notifies the guard of a lost lock. `hold` is the operation that acquired the lock.
     fn lose(&self, LockLost { hold, why }: LockLost) {
         if let Some(sender) = self.lock().senders.remove(&hold) {
             sender.send_replace(Some(why));

@@ -1,4 +1,4 @@
-//! Distributed locks and semaphores.
+//! Distributed locks and semaphores. One member, the lock server, grants all requests.
 
 mod holds;
 
@@ -51,6 +51,7 @@ pub struct Semaphore(Lock);
 pub struct LockGuard {
     hold: Hold,
     token: u64,
+    /// Receives the reason if the lock is lost.
     lost: watch::Receiver<Option<CoreLoss>>,
 }
 
@@ -103,8 +104,8 @@ pub enum LockLoss {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// The stack has no LOCK.
-    #[error("the stack has no LOCK")]
+    /// The LOCK protocol is not in the channel's stack. Add it with `config.on_top("LOCK")`.
+    #[error("lock operation failed: the LOCK protocol is not in the channel's stack")]
     NotInStack,
     /// The channel is closed.
     #[error("the channel is closed")]
@@ -122,7 +123,10 @@ pub enum LockError {
     #[error("timed out waiting for the lock status")]
     NoAnswer,
     /// Another member uses the semaphore with a different number of permits.
-    #[error("permit count mismatch: the semaphore has {permits} permits")]
+    #[error(
+        "failed to acquire the semaphore: it is in use with {permits} permits, but this request \
+         specifies a different number"
+    )]
     OtherPermits {
         /// The number of permits that the semaphore has.
         permits: u32,

@@ -63,6 +63,7 @@ pub struct LostEntry<K, V> {
     pub theirs: Option<V>,
 }
 
+/// An event whose keys and values are not yet decoded.
 pub(super) type RawEvent = MapEvent<ObjectValue, ObjectValue>;
 
 /// A subscription to the events of a map. Created by [`Map::changes`](super::Map::changes).

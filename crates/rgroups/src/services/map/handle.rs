@@ -30,6 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// applied.
 pub struct Map<K, V> {
     inner: Arc<Inner>,
+    /// Selects this map's keys in the replica, which all maps of the channel share.
     namespace: Namespace,
     types: PhantomData<fn() -> (K, V)>,
 }
@@ -62,6 +63,7 @@ impl<K, V> fmt::Debug for Map<K, V> {
 pub struct MapBuilder<K, V> {
     channel: ChannelBuilder,
     timeout: Duration,
+    /// Whether `open` requires SEQUENCER (total order) in the stack.
     ordered: bool,
     types: PhantomData<fn() -> (K, V)>,
 }
@@ -324,6 +326,7 @@ fn encode_item<T: Item>(what: &'static str, item: &T) -> Result<ObjectValue, Map
     item.to_value().map_err(|why| MapError::Unusable { what, why })
 }
 
+/// Encodes a key or value for the wire. `what` names the operation in the error.
 fn value_of<T: Item>(what: &'static str, of: &T) -> Result<rgroups_core::wire::Value, MapError> {
     encode_item(what, of).map(ObjectValue::into_value)
 }
@@ -341,6 +344,7 @@ fn previous<T: Item>(reply: ObjectValue) -> Result<Option<T>, MapError> {
     optional(Some(reply).filter(|r| *r != ObjectValue::Null))
 }
 
+/// Returns whether the reply to a conditional change says that it was applied.
 fn is_done(reply: &ObjectValue) -> bool {
     *reply == ObjectValue::Bool(true)
 }

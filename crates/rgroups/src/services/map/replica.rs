@@ -36,6 +36,7 @@ pub(super) struct MapReplica {
 
 #[derive(Debug)]
 struct Content {
+    /// The I/O-free state machine that holds the entries and keeps them in sync with other members.
     replicator: Replicator,
     /// The reason why the last fetched state could not be installed.
     unusable: Option<String>,
@@ -44,7 +45,9 @@ struct Content {
 /// A blocking task for the worker thread.
 #[derive(Debug)]
 enum Job {
+    /// Sends a snapshot to the member that requested the state.
     Provide(StateResponder, Bytes),
+    /// Fetches the state from the given member.
     Fetch(Address),
 }
 
@@ -90,10 +93,12 @@ impl MapReplica {
         f(self.lock().replicator.replica())
     }
 
+    /// Returns the replica's synchronization status.
     pub(super) fn standing(&self) -> SyncStatus {
         self.lock().replicator.standing()
     }
 
+    /// Returns the members that have not yet reported or provided their replica.
     pub(super) fn waits_for(&self) -> Vec<Address> {
         addresses(self.lock().replicator.waits_for())
     }
@@ -108,15 +113,15 @@ impl MapReplica {
     pub(super) fn drive(&self, shared: &Shared, input: impl FnOnce(&mut Replicator)) {
         let mut content = self.lock();
         input(&mut content.replicator);
-        while let Some(duty) = content.replicator.poll() {
-            self.perform(shared, duty);
+        while let Some(action) = content.replicator.poll() {
+            self.perform(shared, action);
         }
     }
 
     /// Performs one action. Send failures are ignored: if the driver or worker is gone, the member
     /// has left.
-    fn perform(&self, shared: &Shared, duty: ReplicatorAction) {
-        match duty {
+    fn perform(&self, shared: &Shared, action: ReplicatorAction) {
+        match action {
             ReplicatorAction::Answer(request, answer) => {
                 shared.commands.push(Request::Command(Respond { request, answer }.detached()));
             }

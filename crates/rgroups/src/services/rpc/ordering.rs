@@ -17,6 +17,7 @@ pub(super) struct Ticket {
 }
 
 impl CallerQueues {
+    /// Appends a request to the queue of `caller`.
     pub(super) fn next(&self, caller: Uuid) -> Ticket {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|_, done| done.try_recv() == Err(TryRecvError::Empty));
@@ -26,6 +27,7 @@ impl CallerQueues {
 }
 
 impl Ticket {
+    /// Waits until the caller's previous request has completed.
     pub(super) async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
             // No value is ever sent: the previous ticket signals by dropping its sender.

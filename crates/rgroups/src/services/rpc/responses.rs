@@ -69,9 +69,9 @@ pub enum RpcError {
     /// The target is not in the view. The request was not sent to it.
     #[error("{0} is not in the view")]
     NotMember(Address),
-    /// The target is a JGroups member, which supports only [`ValueCall`](super::ValueCall)s. The
-    /// request was not sent to it.
-    #[error("{0} is a JGroups member and supports only RPCs with JGroups values")]
+    /// The target is a JGroups member, which cannot decode typed or byte arguments. Use a
+    /// [`ValueCall`](super::ValueCall) instead. The request was not sent to it.
+    #[error("RPC to {0} was not sent: JGroups members cannot decode typed or byte arguments")]
     OnlyValues(Address),
     /// The target has no handler with this name.
     #[error("{from} has no method {method}")]

@@ -25,13 +25,16 @@ struct Rpc<'a> {
     record: &'a RpcRecord,
     /// The position at which the RPC was submitted to the stack.
     began: usize,
+    /// The position (index in `History::facts`) at which the RPC ended, and its result.
     ended: Option<(usize, &'a CallEnd)>,
 }
 
 /// The executions and responses of all RPCs, by RPC and target.
 #[derive(Default)]
 struct Executions {
+    /// The position of each execution, and the caller that the target saw.
     executed: BTreeMap<(OpId, Uuid), Vec<(usize, Uuid)>>,
+    /// The position and the kind of the first response.
     responded: BTreeMap<(OpId, Uuid), (usize, ResponseKind)>,
 }
 

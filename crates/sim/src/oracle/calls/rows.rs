@@ -14,7 +14,9 @@ use std::sync::Arc;
 /// An RPC that ended with per-target results.
 pub(super) struct EndedRpc<'a> {
     pub(super) rpc: &'a Rpc<'a>,
+    /// The result of each target.
     pub(super) rows: &'a [MemberResponse],
+    /// The position (index in `History::facts`) at which the RPC ended.
     pub(super) to: usize,
     pub(super) transfers: &'a Transfers,
 }
@@ -92,6 +94,7 @@ impl EndedRpc<'_> {
         (!correct).then(|| format!("has results for the wrong targets: {}", names.join(", ")))
     }
 
+    /// J2: the status of a target matches the events at that target.
     fn wrong_status(
         &self,
         h: &History,

@@ -67,6 +67,7 @@ fn new_accounts(
     found
 }
 
+/// Checks one new account against the traffic between the view and the sample (`since`).
 fn new_account(
     h: &History,
     meter: &Meter<'_>,

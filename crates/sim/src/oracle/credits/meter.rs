@@ -32,6 +32,7 @@ const HEADER_ONLY_PROTOCOLS: [ProtId; 2] = [ProtId::FRAG2, ProtId::RSVP];
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Charge {
     pub(super) at: Time,
+    /// The credit that the message uses, in bytes.
     pub(super) cost: u64,
 }
 

@@ -113,7 +113,9 @@ pub(super) fn check(
 fn in_flight(h: &History, meter: &Meter<'_>, p: &AccountEnds<'_>, begun: &StartTimes) -> u64 {
     #[derive(Default)]
     struct Messages {
+        /// Messages sent before both ends began, minus those counted in the old account.
         outstanding: i64,
+        /// Messages counted in the new account, minus those sent after both ends began.
         surplus: i64,
     }
     let mut by_cost: BTreeMap<u64, Messages> = BTreeMap::new();

@@ -23,6 +23,7 @@ struct Transition {
     to: Arc<View>,
     /// The position at which the member installed `to`.
     at: usize,
+    /// The time at which the wait for `to` began; see [`waited_since`].
     waited_since: Time,
     /// The `FlushIncomplete` that the member raised before `to`, if any.
     incomplete: Option<FlushIncompleteEvent>,
@@ -34,6 +35,7 @@ struct FlushIncompleteEvent {
     /// The time at which any member began to wait for that view, or this member for a view that it
     /// replaced.
     since: Time,
+    /// The departed members whose tails the event names.
     of: Vec<Uuid>,
 }
 
@@ -80,6 +82,7 @@ struct TailChecker<'a> {
     sent: BTreeMap<MessageId, usize>,
     transfers: Transfers,
     faults: Faults,
+    /// Each outage as (start, end, source host, destination host).
     link_outages: Vec<(Time, Time, Host, Host)>,
     /// Whether the stack has total order, in which the coordinator's tail contains messages of all
     /// members.
@@ -118,6 +121,7 @@ impl<'a> TailChecker<'a> {
         found
     }
 
+    /// Reports the `FlushIncomplete` events that had no cause.
     fn false_events(&self) -> Vec<Violation> {
         let cases = self.transitions.iter().filter_map(|p| {
             let removed = p.from.without(&p.to);

@@ -1,12 +1,14 @@
 //! Bursts of small multicasts that coincide with other events.
 
-use super::{Action, Draw, FAULTS_FROM, FAULTS_UNTIL};
+use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::cluster::Outgoing;
 use rgroups_core::Duration;
 
+/// Number of bursts in a run.
 const BURSTS: usize = 40;
 
-impl Draw {
+impl ScheduleBuilder {
+    /// Adds bursts of multicasts, most of them close in time to another scheduled event.
     pub(super) fn bursts(&mut self) {
         let events = self.schedule.iter().filter(|(_, a)| !matches!(a, Action::Send(..)));
         let moments: Vec<Duration> = events.map(|(at, _)| *at).collect();
@@ -16,9 +18,9 @@ impl Draw {
                 Some(at) if self.rng.chance(0.7) => {
                     let after = if self.rng.chance(0.5) { 1 } else { 40 };
                     let from = at.saturating_sub(Duration::from_millis(3));
-                    self.within(from, at + Duration::from_millis(after))
+                    self.random_duration(from, at + Duration::from_millis(after))
                 }
-                _ => self.within(FAULTS_FROM, FAULTS_UNTIL),
+                _ => self.random_duration(FAULTS_FROM, FAULTS_UNTIL),
             };
             let from = self.random_node();
             for _ in 0..self.rng.between(2, 20) {

@@ -1,10 +1,10 @@
-//! Correlated faults, which independent draws almost never produce.
+//! Correlated faults, which independent random choices almost never produce.
 
-use super::{Action, Draw, FAULTS_FROM, FAULTS_UNTIL};
+use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::swarm::Profile;
 use rgroups_core::Duration;
 
-impl Draw {
+impl ScheduleBuilder {
     /// Adds a burst of the kind of fault that `profile` has. Profiles without faults get only
     /// leaves.
     pub(super) fn cascade(&mut self, profile: Profile) {
@@ -15,35 +15,36 @@ impl Draw {
         }
     }
 
-    /// Makes two or more members, possibly all, depart in quick succession. They restart later.
+    /// Makes two or more members, possibly all, depart in quick succession. Each crashes with
+    /// probability `crash_share`, and otherwise leaves. They restart later.
     fn departures(&mut self, crash_share: f64) {
-        let mut when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(14));
+        let mut when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(14));
         let gap = Duration::from_millis(*self.rng.pick(&[1, 10, 500]).unwrap_or(&1));
         let mut names = self.names.clone();
         self.rng.shuffle(&mut names);
         names.truncate(self.rng.between(2, names.len().max(2) as u64) as usize);
         for name in names {
-            when += self.within(Duration::ZERO, gap);
+            when += self.random_duration(Duration::ZERO, gap);
             let departure = match self.rng.chance(crash_share) {
                 true => Action::Crash(name.clone()),
                 false => Action::Leave(name.clone()),
             };
             self.at(when, departure);
-            let back = self.within(when + Duration::from_secs(9), FAULTS_UNTIL);
+            let back = self.random_duration(when + Duration::from_secs(9), FAULTS_UNTIL);
             self.at(back, Action::Start(name));
         }
     }
 
     /// Cuts about a third of all directions for longer than failure detection takes.
     fn many_one_way_cuts(&mut self) {
-        let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(20));
+        let when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(20));
         let names = self.names.clone();
         for (from, to) in names.iter().flat_map(|a| names.iter().map(move |b| (a, b))) {
             if from != to && self.rng.chance(0.3) {
                 self.at(when, Action::Cut(from.clone(), to.clone()));
             }
         }
-        let heal = self.within(when + Duration::from_secs(12), FAULTS_UNTIL);
+        let heal = self.random_duration(when + Duration::from_secs(12), FAULTS_UNTIL);
         self.at(heal, Action::Heal);
     }
 }

@@ -1,4 +1,5 @@
-//! Draws the configuration of a run. All load and faults are scheduled before the run starts.
+//! Generates ("draws") the random configuration of a run from its seed. All load and faults are
+//! scheduled before the run starts.
 
 mod bursts;
 mod cascades;
@@ -20,7 +21,7 @@ use rgroups_core::{Duration, Rng, SyncLevel};
 pub struct Configuration {
     /// The seed of the configuration, which also seeds the network and the nodes.
     pub seed: u64,
-    /// The task that the configuration was drawn for.
+    /// The fault profile, stack and features that the configuration was drawn for.
     pub task: Task,
     /// The stack parameters.
     pub tuning: Tuning,
@@ -128,7 +129,7 @@ impl Configuration {
         let mut tuning = Tuning::draw(&mut rng, task.stack);
         tuning.transport = task.transport.unwrap_or(tuning.transport);
         let names: Vec<String> = (0..task.members).map(node_name).collect();
-        let mut draw = Draw { rng, names, schedule: Vec::new() };
+        let mut draw = ScheduleBuilder { rng, names, schedule: Vec::new() };
         let link = draw.link(task.profile);
         let drift = draw.drift(task.profile);
         draw.starts(task.profile);
@@ -209,18 +210,22 @@ impl Configuration {
     }
 }
 
-struct Draw {
+/// Builds a random schedule of events.
+struct ScheduleBuilder {
     rng: Rng,
+    /// The names of the nodes.
     names: Vec<String>,
     schedule: Vec<(Duration, Action)>,
 }
 
-impl Draw {
+impl ScheduleBuilder {
+    /// Schedules `event` at time `when`.
     fn at(&mut self, when: Duration, event: Action) {
         self.schedule.push((when, event));
     }
 
-    fn within(&mut self, from: Duration, until: Duration) -> Duration {
+    /// Returns a random duration between `from` and `until`.
+    fn random_duration(&mut self, from: Duration, until: Duration) -> Duration {
         self.rng.duration(from, until)
     }
 
@@ -230,8 +235,8 @@ impl Draw {
 
     fn link(&mut self, profile: Profile) -> Link {
         let lan = Link {
-            delay: self.within(Duration::from_micros(50), Duration::from_micros(2_000)),
-            jitter: self.within(Duration::ZERO, Duration::from_micros(1_000)),
+            delay: self.random_duration(Duration::from_micros(50), Duration::from_micros(2_000)),
+            jitter: self.random_duration(Duration::ZERO, Duration::from_micros(1_000)),
             ..Link::lan()
         };
         let lossy = |share: f64| Link {
@@ -257,6 +262,7 @@ impl Draw {
         }
     }
 
+    /// Draws the clock rate error of each node, in parts per million.
     fn drift(&mut self, profile: Profile) -> Vec<i32> {
         let most = if profile == Profile::Slow { 20_000 } else { 100 };
         let one =
@@ -264,15 +270,16 @@ impl Draw {
         (0..self.names.len()).map(|_| one(&mut self.rng)).collect()
     }
 
+    /// Schedules the first start of each node.
     fn starts(&mut self, profile: Profile) {
         let together = profile == Profile::ColdStart || self.rng.chance(0.1);
         for (i, name) in self.names.clone().into_iter().enumerate() {
             let when = if together {
-                self.within(Duration::ZERO, Duration::from_millis(50))
+                self.random_duration(Duration::ZERO, Duration::from_millis(50))
             } else if i == 0 {
                 Duration::ZERO
             } else {
-                self.within(Duration::from_millis(1_500), Duration::from_millis(4_500))
+                self.random_duration(Duration::from_millis(1_500), Duration::from_millis(4_500))
             };
             self.at(when, Action::Start(name));
         }
@@ -282,7 +289,7 @@ impl Draw {
     fn messages(&mut self, load: Workload) -> usize {
         let mut largest = 0;
         for _ in 0..load.messages {
-            let when = self.within(load.from, load.until);
+            let when = self.random_duration(load.from, load.until);
             let from = self.random_node();
             let to = if self.rng.chance(0.4) { Some(self.random_node()) } else { None };
             let size = match self.rng.below(20) {
@@ -297,7 +304,7 @@ impl Draw {
             message.loopback = !self.rng.chance(0.2);
             message.try_only = self.rng.chance(0.05);
             if self.rng.chance(0.05) {
-                message.within = Some(self.within(Duration::ZERO, Duration::from_secs(5)));
+                message.within = Some(self.random_duration(Duration::ZERO, Duration::from_secs(5)));
             }
             if self.rng.chance(0.05) {
                 message.sync = Some(self.sync());
@@ -314,7 +321,7 @@ impl Draw {
     fn unreliable_messages(&mut self) {
         const MESSAGES: usize = 10;
         for _ in 0..MESSAGES {
-            let when = self.within(FAULTS_FROM, FAULTS_UNTIL);
+            let when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL);
             let from = self.random_node();
             let to = if self.rng.chance(0.4) { Some(self.random_node()) } else { None };
             let mut message = Outgoing::new(to.as_deref(), self.rng.between(8, 500) as usize);
@@ -345,14 +352,15 @@ impl Draw {
         let moments: Vec<Duration> = sends.map(|(at, _)| *at).collect();
         for _ in 0..self.rng.between(2, 10) {
             let after = self.rng.pick(&moments).copied().unwrap_or(FAULTS_FROM);
-            let when = self.within(after, after + Duration::from_millis(3));
-            let timeout = self.within(Duration::from_millis(1), Duration::from_secs(20));
+            let when = self.random_duration(after, after + Duration::from_millis(3));
+            let timeout = self.random_duration(Duration::from_millis(1), Duration::from_secs(20));
             let flush = Action::Flush(self.random_node(), self.rng.chance(0.7).then_some(timeout));
             self.at(when, flush);
         }
         for _ in 0..self.rng.between(0, 2) {
-            let (when, name) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.random_node());
-            let until = self.within(when, when + Duration::from_secs(3));
+            let (when, name) =
+                (self.random_duration(FAULTS_FROM, FAULTS_UNTIL), self.random_node());
+            let until = self.random_duration(when, when + Duration::from_secs(3));
             self.at(when, Action::Fail(name.clone(), true));
             self.at(until.min(FAULTS_UNTIL), Action::Fail(name, false));
         }
@@ -377,7 +385,7 @@ impl Draw {
     fn calls(&mut self) {
         const CALLS: usize = 80;
         for _ in 0..CALLS {
-            let when = self.within(Duration::from_secs(2), FAULTS_UNTIL);
+            let when = self.random_duration(Duration::from_secs(2), FAULTS_UNTIL);
             let from = self.random_node();
             let call = self.outgoing_rpc();
             // Simultaneous RPCs share packets, and their responses interleave.
@@ -410,7 +418,8 @@ impl Draw {
             2..=6 => (200, 3_000),
             _ => (3_000, 20_000),
         };
-        let within = self.within(Duration::from_millis(shortest), Duration::from_millis(longest));
+        let within =
+            self.random_duration(Duration::from_millis(shortest), Duration::from_millis(longest));
         let size = match self.rng.below(10) {
             0..=6 => self.rng.between(8, 500),
             7 | 8 => self.rng.between(500, 5_000),
@@ -418,7 +427,9 @@ impl Draw {
         } as usize;
         let behaviour = match self.rng.below(20) {
             0..=8 => RpcBehaviour::Respond,
-            9..=12 => RpcBehaviour::After(self.within(Duration::ZERO, Duration::from_secs(3))),
+            9..=12 => {
+                RpcBehaviour::After(self.random_duration(Duration::ZERO, Duration::from_secs(3)))
+            }
             13..=15 => RpcBehaviour::Fail,
             16 => RpcBehaviour::Unknown,
             17 => RpcBehaviour::Hang,
@@ -463,11 +474,12 @@ impl Draw {
         }
     }
 
+    /// Adds between `low` and `high` departures. Most of the nodes start again later.
     fn churn(&mut self, low: u64, high: u64) {
         for _ in 0..self.rng.between(low, high) {
-            let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(2));
+            let when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(2));
             let name = self.random_node();
-            let back = self.within(Duration::from_millis(200), Duration::from_secs(12));
+            let back = self.random_duration(Duration::from_millis(200), Duration::from_secs(12));
             let down = match self.rng.below(5) {
                 0 | 1 => Action::Crash(name.clone()),
                 2 => Action::PowerOff(name.clone()),
@@ -482,7 +494,7 @@ impl Draw {
     }
 
     fn partitions(&mut self) {
-        let mut when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(4));
+        let mut when = FAULTS_FROM + self.random_duration(Duration::ZERO, Duration::from_secs(4));
         while when < FAULTS_UNTIL - Duration::from_secs(2) {
             if self.rng.chance(0.3) {
                 let (a, b) = (self.random_node(), self.random_node());
@@ -492,23 +504,24 @@ impl Draw {
                 self.at(when, Action::Partition(groups));
             }
             // Some partitions heal before any member can be suspected, others long after.
-            let lasts = self.within(Duration::from_secs(1), Duration::from_secs(18));
+            let lasts = self.random_duration(Duration::from_secs(1), Duration::from_secs(18));
             let heal = (when + lasts).min(FAULTS_UNTIL);
             self.at(heal, Action::Heal);
-            when = heal + self.within(Duration::from_millis(100), Duration::from_secs(12));
+            when = heal + self.random_duration(Duration::from_millis(100), Duration::from_secs(12));
         }
     }
 
     fn long_partition(&mut self) {
-        let (when, groups) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.groups());
+        let (when, groups) = (self.random_duration(FAULTS_FROM, FAULTS_UNTIL), self.groups());
         self.at(when, Action::Partition(groups));
-        let lasts = self.within(Duration::from_secs(60), Duration::from_secs(300));
+        let lasts = self.random_duration(Duration::from_secs(60), Duration::from_secs(300));
         self.at(FAULTS_UNTIL + lasts, Action::Heal);
     }
 
     fn foreign_traffic(&mut self) {
         for _ in 0..self.rng.between(1, 20) {
-            let (when, name) = (self.within(Duration::ZERO, FAULTS_UNTIL), self.random_node());
+            let (when, name) =
+                (self.random_duration(Duration::ZERO, FAULTS_UNTIL), self.random_node());
             let times = self.rng.between(1, 30) as u32;
             self.at(when, Action::ForeignTraffic(name, times));
         }
@@ -516,32 +529,33 @@ impl Draw {
 
     /// Adds one-way cuts that outlast failure detection.
     fn one_way_cuts(&mut self) {
-        let when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(4));
+        let when = FAULTS_FROM + self.random_duration(Duration::ZERO, Duration::from_secs(4));
         for _ in 0..self.rng.between(1, 2) {
             let (a, b) = (self.random_node(), self.random_node());
             self.at(when, Action::Cut(a, b));
         }
-        let lasts = self.within(Duration::from_secs(12), Duration::from_secs(24));
+        let lasts = self.random_duration(Duration::from_secs(12), Duration::from_secs(24));
         self.at((when + lasts).min(FAULTS_UNTIL), Action::Heal);
     }
 
     /// Adds periods in which every node is isolated.
     fn outages(&mut self) {
-        let mut when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(4));
+        let mut when = FAULTS_FROM + self.random_duration(Duration::ZERO, Duration::from_secs(4));
         while when < FAULTS_UNTIL - Duration::from_secs(1) {
             let alone: Vec<Vec<String>> = self.names.iter().map(|n| vec![n.clone()]).collect();
             self.at(when, Action::Partition(alone));
-            let lasts = self.within(Duration::from_millis(200), Duration::from_secs(10));
+            let lasts = self.random_duration(Duration::from_millis(200), Duration::from_secs(10));
             let heal = (when + lasts).min(FAULTS_UNTIL);
             self.at(heal, Action::Heal);
-            when = heal + self.within(Duration::from_secs(1), Duration::from_secs(10));
+            when = heal + self.random_duration(Duration::from_secs(1), Duration::from_secs(10));
         }
     }
 
+    /// Adds periods in which a process is paused or its application stops consuming.
     fn frozen(&mut self) {
         for _ in 0..self.rng.between(1, 4) {
-            let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(1));
-            let lasts = self.within(Duration::from_millis(200), Duration::from_secs(20));
+            let when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(1));
+            let lasts = self.random_duration(Duration::from_millis(200), Duration::from_secs(20));
             let (name, until) = (self.random_node(), (when + lasts).min(FAULTS_UNTIL));
             let (begin, end) = if self.rng.chance(0.6) {
                 (Action::Freeze(name.clone()), Action::Resume(name))
@@ -556,7 +570,7 @@ impl Draw {
 
     /// Cuts all links except those of one hub node, for 3 to 20 s.
     fn star_partitions(&mut self) {
-        let when = FAULTS_FROM + self.within(Duration::ZERO, Duration::from_secs(8));
+        let when = FAULTS_FROM + self.random_duration(Duration::ZERO, Duration::from_secs(8));
         let hub = self.random_node();
         let outer: Vec<String> = self.names.iter().filter(|n| **n != hub).cloned().collect();
         for a in &outer {
@@ -564,10 +578,11 @@ impl Draw {
                 self.at(when, Action::Cut(a.clone(), b.clone()));
             }
         }
-        let lasts = self.within(Duration::from_secs(3), Duration::from_secs(20));
+        let lasts = self.random_duration(Duration::from_secs(3), Duration::from_secs(20));
         self.at((when + lasts).min(FAULTS_UNTIL), Action::Heal);
     }
 
+    /// Divides the nodes at random into two or three groups.
     fn groups(&mut self) -> Vec<Vec<String>> {
         let mut shuffled = self.names.clone();
         self.rng.shuffle(&mut shuffled);
@@ -580,16 +595,18 @@ impl Draw {
         groups
     }
 
+    /// Adds between `low` and `high` pauses, delays, consumption limits or connection resets.
     fn slowness(&mut self, low: u64, high: u64) {
         for _ in 0..self.rng.between(low, high) {
-            let when = self.within(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(1));
-            let lasts = self.within(Duration::from_millis(500), Duration::from_secs(15));
+            let when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(1));
+            let lasts = self.random_duration(Duration::from_millis(500), Duration::from_secs(15));
             let until = (when + lasts).min(FAULTS_UNTIL);
             let name = self.random_node();
             let (begin, end) = match self.rng.below(5) {
                 0 => (Action::Freeze(name.clone()), Action::Resume(name)),
                 1 => {
-                    let by = self.within(Duration::from_millis(5), Duration::from_millis(200));
+                    let by =
+                        self.random_duration(Duration::from_millis(5), Duration::from_millis(200));
                     (Action::Slow(name.clone(), by), Action::Slow(name, Duration::ZERO))
                 }
                 2 => (

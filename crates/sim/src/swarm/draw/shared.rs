@@ -1,18 +1,19 @@
 //! Workloads for counters, the map, state transfer and locks.
 
-use super::{Action, COUNTERS, Draw, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS};
+use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS, ScheduleBuilder};
 use crate::cluster::StatePolicy;
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::wire::Value;
 
-impl Draw {
+impl ScheduleBuilder {
     /// Adds counter operations of all kinds by random members.
     pub(super) fn counter_ops(&mut self) {
         const OPERATIONS: u64 = 150;
         for _ in 0..OPERATIONS {
-            let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
+            let when =
+                self.random_duration(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
             let name = self.random_node();
             let counter = *self.rng.pick(&COUNTERS).unwrap_or(&COUNTERS[0]);
             let action = match self.rng.below(10) {
@@ -26,8 +27,8 @@ impl Draw {
                 // Random deltas let the sum reveal which additions took effect.
                 _ => CounterAction::AddAndGet(self.rng.between(1, 1_000) as i64),
             };
-            let within = self.within(Duration::from_millis(50), Duration::from_secs(20));
-            self.at(when, Action::Count(name, counter, action, within));
+            let timeout = self.random_duration(Duration::from_millis(50), Duration::from_secs(20));
+            self.at(when, Action::Count(name, counter, action, timeout));
         }
     }
 
@@ -36,18 +37,20 @@ impl Draw {
     pub(super) fn map_changes(&mut self) {
         const MOMENTS: i32 = 100;
         for moment in 0..MOMENTS {
-            let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
+            let when =
+                self.random_duration(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
             let key = self.rng.below(KEYS as u64) as i32;
-            for rival in 0..=self.rng.below(2) as i32 {
-                let (key, value) = (Value::Int(key), Value::Int(moment * 2 + rival));
+            for writer in 0..=self.rng.below(2) as i32 {
+                let (key, value) = (Value::Int(key), Value::Int(moment * 2 + writer));
                 let change = match self.rng.below(4) {
                     0 => Change::Remove { key },
                     1 => Change::PutIfAbsent { key, value },
                     _ => Change::Put { key, value },
                 };
                 let name = self.random_node();
-                let within = self.within(Duration::from_millis(50), Duration::from_secs(20));
-                self.at(when, Action::Change(name, change, within));
+                let timeout =
+                    self.random_duration(Duration::from_millis(50), Duration::from_secs(20));
+                self.at(when, Action::Change(name, change, timeout));
             }
         }
     }
@@ -65,21 +68,22 @@ impl Draw {
             };
             self.at(when, action);
             if let Some(name) = begins.filter(|_| self.rng.chance(0.7)) {
-                let within = self.within(shortest, longest).min(FAULTS_UNTIL - when);
-                self.at(when, Action::Fetch(name, None, within));
+                let timeout = self.random_duration(shortest, longest).min(FAULTS_UNTIL - when);
+                self.at(when, Action::Fetch(name, None, timeout));
             }
         }
         for _ in 0..FETCHES {
-            let when = self.within(Duration::from_secs(2), FAULTS_UNTIL);
+            let when = self.random_duration(Duration::from_secs(2), FAULTS_UNTIL);
             // A state transfer holds back views, so it must end with the faults for the group to
             // converge.
-            let within = self.within(shortest, longest).min(FAULTS_UNTIL - when);
+            let timeout = self.random_duration(shortest, longest).min(FAULTS_UNTIL - when);
             let name = self.random_node();
             let from = self.rng.chance(0.3).then(|| self.random_node());
-            self.at(when, Action::Fetch(name, from, within));
+            self.at(when, Action::Fetch(name, from, timeout));
         }
         if self.rng.chance(0.3) {
-            let (name, from) = (self.random_node(), self.within(FAULTS_FROM, FAULTS_UNTIL));
+            let (name, from) =
+                (self.random_node(), self.random_duration(FAULTS_FROM, FAULTS_UNTIL));
             let refuses = self.rng.chance(0.5);
             let how = if refuses { StatePolicy::Refuses } else { StatePolicy::Silent };
             self.at(from, Action::Provide(name.clone(), how));
@@ -96,21 +100,22 @@ impl Draw {
     pub(super) fn lock_ops(&mut self) {
         const OPERATIONS: u64 = 120;
         for _ in 0..OPERATIONS {
-            let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
+            let when =
+                self.random_duration(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
             let name = self.random_node();
             let lock = *self.rng.pick(&LOCKS).unwrap_or(&LOCKS[0]);
-            let within = match self.rng.below(5) {
+            let timeout = match self.rng.below(5) {
                 0 => Duration::ZERO,
-                1 => self.within(Duration::from_millis(1), Duration::from_millis(500)),
-                _ => self.within(Duration::from_millis(500), Duration::from_secs(15)),
+                1 => self.random_duration(Duration::from_millis(1), Duration::from_millis(500)),
+                _ => self.random_duration(Duration::from_millis(500), Duration::from_secs(15)),
             };
             let hold = match self.rng.below(20) {
                 // Longer than it takes to exclude the lock holder.
-                0 => self.within(Duration::from_secs(8), Duration::from_secs(20)),
-                1..=3 => self.within(Duration::from_secs(1), Duration::from_secs(8)),
-                _ => self.within(Duration::ZERO, Duration::from_millis(800)),
+                0 => self.random_duration(Duration::from_secs(8), Duration::from_secs(20)),
+                1..=3 => self.random_duration(Duration::from_secs(1), Duration::from_secs(8)),
+                _ => self.random_duration(Duration::ZERO, Duration::from_millis(800)),
             };
-            self.at(when, Action::Lock(name, lock, within, hold));
+            self.at(when, Action::Lock(name, lock, timeout, hold));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Varies the flags, payload kinds and sizes of the messages that are already scheduled.
 
-use super::{Action, Draw};
+use super::{Action, ScheduleBuilder};
 use crate::payload::{Kind, SMALLEST};
 use rgroups_core::wire::Flags;
 
@@ -9,7 +9,7 @@ const LARGEST: u64 = 200_000;
 /// Unreliable messages stay below every `FRAG2.frag_size`.
 const LARGEST_UNRELIABLE: usize = 500;
 
-impl Draw {
+impl ScheduleBuilder {
     /// Sets each flag independently, with a probability that varies by seed.
     pub(super) fn flags(&mut self) {
         let flags = [

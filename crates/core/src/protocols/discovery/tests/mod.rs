@@ -21,6 +21,7 @@ fn member(me: u64, d: Discovery) -> TestStack {
     TestStack::new(me, [Box::new(d) as Box<dyn Protocol>].into())
 }
 
+/// Returns the physical address of member `m`.
 fn at(m: u64) -> SocketAddr {
     ([127, 0, 0, 1], 7000 + m as u16).into()
 }

@@ -127,6 +127,7 @@ fn udp(me: (Uuid, &str, u16)) -> Node {
     probed(me, Events::default())
 }
 
+/// Returns a UDP node that records in `events` the events that reach the top of its stack.
 fn probed(me: (Uuid, &str, u16), events: Events) -> Node {
     node_with(me, b"cluster", UdpConfig::default(), PingConfig::default(), events)
 }

@@ -63,7 +63,9 @@ attributes! {
     }
 }
 
+/// Retries the connection to the neighbour.
 const RETRY: TimerKey = TimerKey(0);
+/// Repeats the announcement of suspects.
 const REPEAT: TimerKey = TimerKey(1);
 /// Base of the timer keys for searches. The connection id is added to it.
 const SEARCH: u64 = 16;
@@ -95,6 +97,7 @@ pub struct FdSock2 {
     leaving: bool,
     next_conn: u64,
     suspect_events: u64,
+    /// The number of searches for a neighbour that ended inconclusively.
     unreachable: u64,
 }
 
@@ -122,8 +125,10 @@ impl Watch {
     }
 }
 
+/// The backoff state of a member that was suspected wrongly.
 #[derive(Debug)]
 struct Cleared {
+    /// The number of false suspicions.
     times: u32,
     backoff_until: Time,
 }
@@ -242,23 +247,23 @@ impl FdSock2 {
     }
 
     /// Advances a search with the outcome for its current port.
-    fn on_probe_outcome(&mut self, conn: ConnId, step: ProbeOutcome, cx: &mut Cx<'_>) {
+    fn on_probe_outcome(&mut self, conn: ConnId, outcome: ProbeOutcome, cx: &mut Cx<'_>) {
         let Some(mut search) = self.take_search(conn, cx) else { return };
-        match step {
+        match outcome {
             ProbeOutcome::Refused | ProbeOutcome::Closed => {}
             ProbeOutcome::Silent | ProbeOutcome::OtherMember | ProbeOutcome::Member => {
-                if step != ProbeOutcome::Member || search.purpose != SearchPurpose::Watch {
+                if outcome != ProbeOutcome::Member || search.purpose != SearchPurpose::Watch {
                     stream(StreamOp::Close { conn }, cx);
                 }
             }
         }
-        if step == ProbeOutcome::Member {
+        if outcome == ProbeOutcome::Member {
             if search.purpose == SearchPurpose::Watch {
                 self.watch = Watch::Connected { neighbour: search.member, conn };
             }
             return;
         }
-        if search.advance(step, self.config.port_range) {
+        if search.advance(outcome, self.config.port_range) {
             return self.dial(search, cx);
         }
         match (search.purpose, search.absent) {
@@ -599,8 +604,8 @@ impl Protocol for FdSock2 {
                 }
             }
             StreamEvent::Failed { conn, refused } => {
-                let step = if refused { ProbeOutcome::Refused } else { ProbeOutcome::Silent };
-                self.on_probe_outcome(conn, step, cx);
+                let outcome = if refused { ProbeOutcome::Refused } else { ProbeOutcome::Silent };
+                self.on_probe_outcome(conn, outcome, cx);
             }
             StreamEvent::Frame { peer, frame } => self.on_frame(peer, frame, cx),
             StreamEvent::Closed { conn, graceful } => self.on_closed(conn, graceful, cx),

@@ -1,4 +1,4 @@
-//! Searches for a member on the ports where its FD_SOCK2 may listen.
+//! Searches for a member on the range of monitor ports, where its FD_SOCK2 may listen.
 
 use crate::Uuid;
 use crate::stack::net::ConnId;
@@ -54,8 +54,11 @@ pub(super) struct Search {
     pub(super) dialled: SocketAddr,
     /// Whether the current attempt has sent its request.
     pub(super) awaiting: bool,
+    /// The address of the member's transport, from which the monitor ports are derived.
     transport: SocketAddr,
+    /// The position of the current port within the port range.
     index: u16,
+    /// The number of retries after a connection closed without a response.
     closed: u8,
 }
 
@@ -88,8 +91,8 @@ impl Search {
     }
 
     /// Records the outcome for the current port. Returns whether another attempt remains.
-    pub(super) fn advance(&mut self, step: ProbeOutcome, port_range: u16) -> bool {
-        match step {
+    pub(super) fn advance(&mut self, outcome: ProbeOutcome, port_range: u16) -> bool {
+        match outcome {
             ProbeOutcome::Closed if self.closed < TRIES => {
                 self.closed += 1;
                 return true;

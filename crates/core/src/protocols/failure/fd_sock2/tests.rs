@@ -15,10 +15,12 @@ fn layer() -> Box<dyn Protocol> {
     Box::new(FdSock2::new(FdSock2Config::default()))
 }
 
+/// Returns a stack with only FD_SOCK2.
 fn alone() -> Vec<Box<dyn Protocol>> {
     [layer()].into()
 }
 
+/// Returns a stack with FD_SOCK2 and VERIFY_SUSPECT2.
 fn verified() -> Vec<Box<dyn Protocol>> {
     let config = VerifySuspect2Config { timeout: ms(1500), ..VerifySuspect2Config::default() };
     [layer(), Box::new(VerifySuspect2::new(config)) as _].into()
@@ -32,6 +34,7 @@ fn ring(n: usize, seed: u64, layers: fn() -> Vec<Box<dyn Protocol>>) -> Net {
     net
 }
 
+/// Returns each traced suspicion as the accuser's index and the suspect.
 fn accused(net: &Net) -> Vec<(usize, Uuid)> {
     let of = |(accuser, _, t): &(usize, Time, Trace)| match t {
         Trace::Accused { member, .. } => Some((*accuser, *member)),
@@ -40,6 +43,7 @@ fn accused(net: &Net) -> Vec<(usize, Uuid)> {
     net.traces.iter().filter_map(of).collect()
 }
 
+/// Returns how often a monitor port was traced as unreachable.
 fn diagnoses(net: &Net) -> usize {
     let is = |t: &Trace| matches!(t, Trace::MonitorUnreachable { .. });
     net.traces.iter().filter(|(_, _, t)| is(t)).count()
@@ -222,6 +226,7 @@ fn churn_of_views_ends_in_a_watched_ring() {
     }
 }
 
+/// Returns member 1 in a view with the given members.
 fn member(of: &[u64]) -> TestStack {
     let mut s = TestStack::new(1, alone());
     for m in of {
@@ -239,6 +244,7 @@ fn suspect(kind: FdSock2Kind, members: &[u64]) -> WireMessage {
         .with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(header)))
 }
 
+/// Returns the suspects that were passed up the stack.
 fn above(s: &TestStack) -> Vec<Uuid> {
     let seen = s.above.lock().expect("lock is not poisoned");
     let lists = seen.iter().filter_map(|(_, e)| match e {

@@ -88,6 +88,7 @@ const MAX_EXTENSIONS: u32 = 5;
 /// A suspicion under verification. All times are in running time.
 #[derive(Debug)]
 struct Suspect {
+    /// The member that raised the suspicion.
     by: Uuid,
     why: Evidence,
     since: Time,
@@ -100,9 +101,13 @@ struct Suspect {
 pub struct VerifySuspect2 {
     config: Verification,
     suspects: BTreeMap<Uuid, Suspect>,
+    /// The probes that this member runs on behalf of other members.
     helper: Helper,
+    /// The number of suspicions that were confirmed and passed up.
     verified: u64,
+    /// The number of suspects that responded.
     cleared: u64,
+    /// The number of reports that a suspect responded to another member.
     vouched: u64,
 }
 

@@ -30,6 +30,7 @@ fn alive(m: u64) -> WireMessage {
         .with_header(ProtId::VERIFY_SUSPECT2, Header::Verify(header))
 }
 
+/// Returns the suspects of each event that was passed up the stack.
 fn passed(s: &TestStack) -> Vec<Vec<Uuid>> {
     let seen = s.above.lock().unwrap();
     seen.iter()
@@ -178,6 +179,7 @@ fn local_pause_does_not_expire_verification() {
     assert!(passed(&s).is_empty());
 }
 
+/// Returns the UUID of member `n`, with the capability flag for indirect probes.
 fn tagged(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::INDIRECT_PROBES)
 }

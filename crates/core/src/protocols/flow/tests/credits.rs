@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 const LIMITS: CreditLimits = CreditLimits { max: 10_000, min: 4_000, lenient: false };
-const BLOCK: Duration = Duration::from_secs(5);
+const MAX_BLOCK_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 enum Packet {
@@ -27,6 +27,7 @@ struct Faults {
     duplication: f64,
 }
 
+/// A sender and a receiver, with the simulated network between them.
 struct Pair {
     rng: Rng,
     now: Time,
@@ -101,7 +102,7 @@ impl Pair {
             self.request_at = None;
         }
         if !self.waiting.is_empty() {
-            self.request_at.get_or_insert(self.now + BLOCK);
+            self.request_at.get_or_insert(self.now + MAX_BLOCK_TIME);
         }
     }
 
@@ -180,6 +181,7 @@ impl Pair {
             + self.in_flight(|p| if let Packet::Grant(n) = p { Some(*n) } else { None })
     }
 
+    /// Queues a message of random size at the sender.
     fn offer(&mut self) {
         let size = self.rng.between(1, 6_000);
         self.waiting.push_back(size);

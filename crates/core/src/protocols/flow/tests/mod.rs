@@ -1,4 +1,7 @@
 //! Tests of MFC and UFC in small groups, on a network without delay.
+//!
+//! Members are identified by their index. `cast(from, length, fill)` multicasts `length` bytes of
+//! value `fill`, and clearing `consuming[i]` stops the application of member `i` from reading.
 
 mod credits;
 
@@ -27,10 +30,12 @@ fn ufc(max: u64, threshold: f64) -> UfcConfig {
     UfcConfig { max_credits: ByteSize(max), min_threshold: Some(threshold), ..UfcConfig::default() }
 }
 
+/// Creates `n` members with `max_credits = max` and `min_threshold = threshold` in both pools.
 fn cluster(n: u64, max: u64, threshold: f64) -> Cluster {
     Cluster::new(n, &mfc(max, threshold), &ufc(max, threshold), 10_000_000)
 }
 
+/// Returns the sizes of the grants that member `i` made to `to`, in bytes.
 fn granted(c: &Cluster, i: usize, to: Uuid) -> Vec<u64> {
     c.traces[i]
         .iter()
@@ -41,6 +46,7 @@ fn granted(c: &Cluster, i: usize, to: Uuid) -> Vec<u64> {
         .collect()
 }
 
+/// Returns the times at which member 0 requested credit from `of`.
 fn request_times(c: &Cluster, of: Uuid) -> Vec<Time> {
     c.times(0, |t| matches!(t, Trace::CreditAsked { of: m, .. } if *m == of))
 }

@@ -21,6 +21,7 @@ pub(super) fn detect_failures(c: &mut Cluster) {
     }
 }
 
+/// Divides members 1 to `n` into up to three partitions. `c.cut` holds the blocked links.
 pub(super) fn split_at_random(c: &mut Cluster, n: u64, rng: &mut Rng) {
     c.cut.clear();
     let side: Vec<u64> = (0..n).map(|_| rng.below(3)).collect();

@@ -1,3 +1,5 @@
+//! Tests of the exclusion of crashed members and of coordinator succession.
+
 use super::*;
 use crate::FailureEvent;
 use crate::protocols::gms::payload;

@@ -1,8 +1,12 @@
+//! Tests of messages from senders that are not in the view. GMS holds their unicasts until a view
+//! contains the sender.
+
 use super::*;
 use crate::protocols::gms::payload;
 use crate::testing::test_stack::view;
 use crate::types::attributes::ByteSize;
 
+/// Returns a unicast to member `m` whose payload is the byte `n`.
 fn to(m: u64, n: u8) -> wire::Message {
     wire::Message::unicast(id(m), wire::Body::bytes(Vec::from([n])))
 }

@@ -1,3 +1,5 @@
+//! Tests of joining a group and of forming a new one.
+
 use super::*;
 use crate::protocols::gms::payload;
 use crate::testing::test_stack::view;

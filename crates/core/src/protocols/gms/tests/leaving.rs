@@ -1,3 +1,5 @@
+//! Tests of leaving a group.
+
 use super::*;
 use crate::MembershipEvent;
 use crate::protocols::gms::payload;

@@ -1,3 +1,5 @@
+//! Tests of merging partitions. `c.cut.clear()` heals the network by restoring all blocked links.
+
 use super::*;
 use crate::protocols::gms::payload;
 use crate::testing::test_stack::view;

@@ -75,6 +75,8 @@ impl Protocol for Below {
     }
 }
 
+/// Returns a second-hand discovery report about member `m`. `server` means that it has joined a
+/// group.
 fn found(m: u64, server: bool, coordinator: bool) -> Found {
     Found { member: id(m), server, coordinator, first_hand: false, physical: None }
 }
@@ -176,6 +178,7 @@ impl Cluster {
         c
     }
 
+    /// Returns the stack of member `m`.
     fn at(&mut self, m: u64) -> &mut TestStack {
         self.members.iter_mut().find(|s| s.stack.local() == id(m)).unwrap()
     }

@@ -1,3 +1,5 @@
+//! Tests of announcing, accepting, acknowledging and recovering views.
+
 use super::*;
 use crate::MembershipEvent;
 use crate::protocols::gms::payload;
@@ -237,8 +239,8 @@ fn missing_earlier_ack_delays_at_most_one_round() {
 }
 
 /// Returns the members from which `m` requests the current view within the given time.
-fn inquiries(c: &mut Cluster, m: u64, within: Duration) -> Vec<Uuid> {
-    c.at(m).run(within);
+fn inquiries(c: &mut Cluster, m: u64, duration: Duration) -> Vec<Uuid> {
+    c.at(m).run(duration);
     let sent = c.at(m).sent();
     let is_view_request = |s: &&wire::Message| kind(s) == Some(GmsKind::GetCurrentView);
     sent.iter().filter(is_view_request).filter_map(|s| s.dest.as_ref()?.uuid()).collect()

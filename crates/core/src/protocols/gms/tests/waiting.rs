@@ -1,5 +1,6 @@
-//! Tests of pending views. The tests signal the end of tail repair (agreement on the last
-//! multicasts of departed members) in place of reliable multicast.
+//! Tests of pending views, which are accepted but not installed yet. The tests signal the end of
+//! tail repair (agreement on the last multicasts of departed members) in place of reliable
+//! multicast.
 
 use super::*;
 use crate::protocols::gms::payload;
@@ -7,6 +8,7 @@ use crate::protocols::gms::payload::JoinResponse;
 use crate::types::capabilities;
 use crate::{Digest, FailureEvent, FlushEvent, Message, ViewId};
 
+/// Returns the UUID of member `n`, with the capability flag for tail repair.
 fn survivor(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::TAIL_REPAIR)
 }
@@ -60,12 +62,14 @@ impl Harness {
         w
     }
 
+    /// Delivers `m` as a message from member `n`.
     fn from(&mut self, n: u64, m: Message) {
         let mut m = m.wire;
         m.src = Some(survivor(n).into());
         self.node.arrive(n, m);
     }
 
+    /// Delivers a join request from member `n`.
     fn joins(&mut self, n: u64) {
         self.from(n, payload::join_request(survivor(1), survivor(n)));
     }

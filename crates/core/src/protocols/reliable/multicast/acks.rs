@@ -32,6 +32,7 @@ pub(super) struct Acks {
     table: BTreeMap<Uuid, i64>,
     /// The consumption of this member's loopback messages.
     own: Intake,
+    /// The multicasts that wait for window capacity.
     pub(super) backlog: Backlog,
     /// Whether all members also acknowledge by byte count.
     counts_bytes: bool,
@@ -39,8 +40,11 @@ pub(super) struct Acks {
     counts_consumption: bool,
     /// Suspends acknowledgements and purging while a join or merge may still need the messages.
     suspensions: Suspensions,
+    /// The epoch of the newest receive window. Epochs identify windows in consumption receipts.
     last_epoch: u32,
+    /// Number of acknowledgements sent.
     sent: u64,
+    /// Number of acknowledgements received.
     received: u64,
 }
 
@@ -73,8 +77,8 @@ impl Acks {
         self.suspensions.hold(now)
     }
 
-    /// Returns the pool that messages from `src` are charged to. Messages from non-members are not
-    /// passed on and have none.
+    /// Returns the flow control pool that messages from `src` are charged to. Messages from
+    /// non-members are not passed on and have none.
     fn pool(&self, src: Uuid, cx: &Cx<'_>) -> Option<Pool> {
         (self.counts_consumption && cx.is_member(src)).then_some(Pool::Multicast)
     }
@@ -205,7 +209,7 @@ impl ReliableMulticast {
         cx.send_down(ack.with_header(self.settings.id, header));
     }
 
-    /// Sends all pending acknowledgements. Called once per round.
+    /// Sends all pending acknowledgements. Called once per round (`xmit_interval`).
     pub(super) fn acknowledge_all(&mut self, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         if acks.is_suspended(cx.now) {

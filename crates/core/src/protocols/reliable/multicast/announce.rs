@@ -39,6 +39,7 @@ pub(super) struct SendState {
     full: bool,
 }
 
+/// The progress of announcing the last sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Announcing {
     /// Nothing to announce.
@@ -155,14 +156,14 @@ impl ReliableMulticast {
                 if self.acks.is_some() { u32::MAX } else { ANNOUNCEMENTS }
             }
             Announcing::Left(n) => n,
-            Announcing::Confirming(_) => return self.confirm_tail(cx),
+            Announcing::Confirming(_) => return self.poll_unconfirmed(cx),
         };
         let window = &self.own.window;
-        let everywhere = match &self.acks {
+        let all_have_last = match &self.acks {
             None => window.low() == window.received(),
             Some(acks) => acks.all_others_have(window.received()),
         };
-        if left == 0 || everywhere || cx.group().members().len() < 2 {
+        if left == 0 || all_have_last || cx.group().members().len() < 2 {
             self.own.announcing = Announcing::Quiet;
             return;
         }
@@ -174,8 +175,8 @@ impl ReliableMulticast {
         cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
     }
 
-    /// Polls the members that have not confirmed the last multicast, until all have.
-    fn confirm_tail(&mut self, cx: &mut Cx<'_>) {
+    /// Polls the members that have not confirmed this member's last multicast, until all have.
+    fn poll_unconfirmed(&mut self, cx: &mut Cx<'_>) {
         let Announcing::Confirming(confirmed) = &self.own.announcing else { return };
         let last = self.own.to_confirm;
         let stable = last.wrapping_sub(self.own.window.low()) <= 0;

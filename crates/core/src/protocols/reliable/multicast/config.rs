@@ -109,11 +109,13 @@ pub struct MulticastSettings {
     pub(super) xmit_interval: Duration,
     pub(super) gap_delay: Duration,
     pub(super) announce_delay: Duration,
+    /// Whether the last sequence number of a burst is announced.
     pub(super) announces: bool,
     pub(super) use_mcast_xmit: bool,
     pub(super) max_xmit_req_size: u32,
     /// The limits of the receive windows.
     pub(super) limits: Limits,
+    /// Maximum number of multicasts per sender that are queued until the join is complete.
     pub(super) early_messages: usize,
 }
 

@@ -1,5 +1,5 @@
 //! Handles events from the layers above. Views and digests create and remove windows, and stability
-//! purges them.
+//! purges them. A digest lists the highest delivered and received sequence number of each sender.
 //!
 //! A digest never moves the send window, because this member is the authority on the messages it
 //! has sent.
@@ -63,7 +63,7 @@ impl ReliableMulticast {
                     self.schedule.watch(&sender.window.gaps, cx);
                 }
             }
-            // This stability covers only one subgroup. The others may start at the merge digest,
+            // This STABLE result covers one subgroup. The others may start at the merge digest,
             // which can be lower.
             Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {}
             Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
@@ -121,6 +121,7 @@ impl ReliableMulticast {
         }
     }
 
+    /// Handles a new view: creates windows for new members and removes those of departed ones.
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
         self.repair.void_held_back(cx);
         if let Some(acks) = &mut self.acks {
@@ -223,6 +224,7 @@ impl ReliableMulticast {
         self.pair(m, group).map(|p| (m, p)).into_iter().collect()
     }
 
+    /// Returns the delivered and received marks of the window of `m`.
     pub(super) fn pair(&self, m: Uuid, group: &Group) -> Option<SeqnoPair> {
         if m == group.local {
             return Some(self.own.window.pair());

@@ -20,6 +20,7 @@ const MAX_BYTES: usize = 8_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Early {
     batches: Vec<Batch>,
+    /// Number of queued messages by sender.
     per_sender: BTreeMap<Uuid, usize>,
     bytes: usize,
     messages: usize,
@@ -103,6 +104,7 @@ impl NonMembers {
         self.highest.contains_key(&sender)
     }
 
+    /// Returns the highest sequence number delivered from a former member.
     pub(super) fn delivered_of(&self, former: Uuid) -> Option<i64> {
         self.former().find(|(m, _)| *m == former).map(|(_, delivered)| delivered)
     }

@@ -18,7 +18,8 @@ const REQUEST: &[u8] = b"RGH?";
 const RESPONSE: &[u8] = b"RGH!";
 const PURGED: &[u8] = b"RGH<";
 
-/// The unconfirmed streams: this member's own (`None`) and the sequencer's.
+/// The unconfirmed streams (one sender's multicasts): this member's own (`None`) and the
+/// sequencer's.
 #[derive(Debug)]
 pub(super) struct LeaveAck(BTreeMap<Option<Uuid>, Unconfirmed>);
 
@@ -30,6 +31,7 @@ struct Unconfirmed {
 }
 
 impl ReliableMulticast {
+    /// Sends or repeats the confirmation requests of a leaving member.
     pub(super) fn ask_to_confirm(&mut self, cx: &mut Cx<'_>) {
         let mut leave_ack = self.leave_ack.take().unwrap_or_else(|| self.unconfirmed_streams(cx));
         // The removal of a sequencer settles the end of its stream, or raises an event.
@@ -41,6 +43,7 @@ impl ReliableMulticast {
         self.leave_ack = Some(leave_ack);
     }
 
+    /// Returns the streams to confirm, each with the members that must confirm it.
     fn unconfirmed_streams(&self, cx: &Cx<'_>) -> LeaveAck {
         let local = cx.local();
         let up_to = |last, sender: Uuid| {
@@ -63,6 +66,7 @@ impl ReliableMulticast {
         LeaveAck(streams)
     }
 
+    /// Handles a confirmation request, a response or a purge notice for sequence number `last`.
     pub(super) fn handle_confirmation(
         &mut self,
         from: Uuid,
@@ -124,6 +128,7 @@ impl ReliableMulticast {
         );
     }
 
+    /// Summarizes the confirmations that are still awaited, if there are any.
     pub(super) fn unconfirmed(&self) -> Option<Outstanding> {
         let awaited = || self.leave_ack.iter().flat_map(|f| f.0.values()).flat_map(|s| &s.awaited);
         let by: BTreeSet<Uuid> = awaited().copied().collect();

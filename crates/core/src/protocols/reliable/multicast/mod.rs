@@ -54,25 +54,32 @@ use responder::Resent;
 #[derive(Debug)]
 pub struct ReliableMulticast {
     settings: MulticastSettings,
+    /// The send window of this member's own multicasts.
     own: SendState,
     /// This member's unacknowledged synchronous sends.
     syncs: OwnSyncs,
+    /// The sent fragments of messages that are not completely sent, for resending after a merge.
     unfinished: Unfinished,
     /// The acknowledgement state (NAKACK4 only).
     acks: Option<Acks>,
     senders: BTreeMap<Uuid, Sender>,
     phase: Phase,
+    /// The last known sequence numbers of future and former members.
     non_members: NonMembers,
     /// Per sender, the highest sequence number that any member had received at the last stability.
     stable_received: BTreeMap<Uuid, i64>,
     /// If the installed view is a merge, the sequence numbers after which the streams of the other
     /// subgroups resumed.
     merged_at: BTreeMap<Uuid, i64>,
+    /// The recent retransmissions by multicast.
     resent: Resent,
     budget: RetransmitBudget,
+    /// The state of tail repair (agreement on the last multicasts of departed members).
     repair: Repair,
+    /// The delivery confirmations that this member awaits before it leaves.
     leave_ack: Option<LeaveAck>,
     arena: PayloadArena,
+    /// The timers for retransmission requests.
     schedule: Schedule,
     requests: retransmit::Counters,
     counters: Counters,
@@ -179,17 +186,17 @@ impl ReliableMulticast {
         self.own.sent(Some(msg), &self.settings, cx);
     }
 
-    /// Sends the retransmission requests that are due, either early ones or those of the periodic
-    /// round.
+    /// Sends the retransmission requests that are due, either early ones (shortly after a gap is
+    /// detected) or those of the periodic round.
     fn request_missing(&mut self, cx: &mut Cx<'_>, early: bool) {
-        let others_keep = self.acks.is_none();
+        let others_retain = self.acks.is_none();
         let mut requests = Vec::new();
         for (member, sender) in &mut self.senders {
             let lists = self.schedule.due(&mut sender.window.gaps, early, cx.now);
             if lists.is_empty() {
                 continue;
             }
-            let target = sender.request_target(*member, early, others_keep, cx);
+            let target = sender.request_target(*member, early, others_retain, cx);
             let delivered = sender.window.delivered();
             requests.extend(lists.into_iter().map(|l| (target, *member, delivered, l)));
         }
@@ -212,14 +219,14 @@ impl Sender {
         &mut self,
         of: Uuid,
         early: bool,
-        others_keep: bool,
+        others_retain: bool,
         cx: &mut Cx<'_>,
     ) -> Uuid {
         if early {
             return of;
         }
         self.unanswered = self.unanswered.saturating_add(1);
-        if !others_keep || self.unanswered <= 2 || self.unanswered.is_multiple_of(2) {
+        if !others_retain || self.unanswered <= 2 || self.unanswered.is_multiple_of(2) {
             return of;
         }
         let local = cx.local();

@@ -27,6 +27,7 @@ impl ReliableMulticast {
         let arrivals = &mut sender.arrivals;
         let arena = &mut self.arena;
         let received = &mut self.counters.received;
+        // Whether the batch contains a synchronous message, whose sender waits for it.
         let mut awaited = false;
         // During a synchronous view change, the messages to deliver before the view are not known
         // yet.
@@ -37,18 +38,19 @@ impl ReliableMulticast {
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::Msg(n)) => {
+                // Present if the message belongs to a synchronous send.
                 let mark = syncs::mark(m);
-                let taken = match multicasts_held {
+                let acceptance = match multicasts_held {
                     true => window.hold_arrival(*n, m, cx.now, arena),
                     false => window.accept(*n, m, cx.now, arena),
                 };
-                if let (Some(mark), Acceptance::Deliver | Acceptance::Held) = (mark, taken) {
+                if let (Some(mark), Acceptance::Deliver | Acceptance::Held) = (mark, acceptance) {
                     awaited = true;
                     if let Some(id) = arrivals.note(mark) {
                         cx.raise(Dir::Up, AckEvent::SyncArrived { from: src, id });
                     }
                 }
-                match taken {
+                match acceptance {
                     Acceptance::Deliver => {
                         *received += 1;
                         true
@@ -114,7 +116,7 @@ impl ReliableMulticast {
     pub(super) fn receive_own(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let window = &mut self.own.window;
         let (src, id) = (batch.src, self.settings.id);
-        let mut early = Batch::new(src, true, true);
+        let mut oob_first = Batch::new(src, true, true);
         let mut upto = window.delivered();
         batch.retain(|m| match header(m, id) {
             None => true,
@@ -136,7 +138,7 @@ impl ReliableMulticast {
         while upto.wrapping_sub(window.delivered()) > 0 {
             let Some(m) = window.release() else { break };
             let to = if m.has(Flags::OOB) {
-                &mut early
+                &mut oob_first
             } else if batch.oob {
                 &mut released
             } else {
@@ -144,11 +146,11 @@ impl ReliableMulticast {
             };
             to.push(m.into());
         }
-        for b in [&mut early, &mut released, batch] {
+        for b in [&mut oob_first, &mut released, batch] {
             self.count_own(b, cx);
         }
         self.purge_own(cx);
-        cx.deliver_up(early);
+        cx.deliver_up(oob_first);
         cx.deliver_up(released);
     }
 

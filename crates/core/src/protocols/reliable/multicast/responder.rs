@@ -24,13 +24,16 @@ const MAX_REMEMBERED: usize = 8192;
 #[derive(Debug, Default)]
 pub(super) struct Resent(BTreeMap<i64, (Time, Uuid)>);
 
+/// How to respond to the request for one message.
 enum ResendMode {
     Multicast,
     Unicast,
+    /// Send nothing, because a multicast retransmission is in flight.
     InFlight,
 }
 
 impl Resent {
+    /// Chooses how to retransmit `seqno`, and records the choice if it is a multicast.
     fn mode(&mut self, seqno: i64, requester: Uuid, now: Time, interval: Duration) -> ResendMode {
         if let Some((at, last_requester)) = self.0.get(&seqno) {
             let ago = now.since(*at);

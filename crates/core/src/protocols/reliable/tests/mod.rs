@@ -38,8 +38,10 @@ const LOSSY: Network =
 const LOSSLESS: Network =
     Network { loss: 0.0, duplication: 0.0, max_delay: Duration::from_millis(2) };
 
+/// A group of members on a simulated network.
 struct World {
     members: Vec<TestStack>,
+    /// The messages in transit as (sender, receiver index, message), by arrival time and serial.
     in_flight: BTreeMap<(Time, u64), (u64, usize, wire::Message)>,
     transmitted: u64,
     rng: Rng,
@@ -55,6 +57,7 @@ struct World {
 /// The layers of one member, bottom first.
 type Layers = [Box<dyn Protocol>; 3];
 
+/// Returns NAKACK2, UNICAST3 and STABLE. `udp` enables retransmission by multicast.
 fn until_stable(udp: bool) -> Layers {
     let nakack = Nakack2Config { use_mcast_xmit: udp, ..Nakack2Config::default() };
     [
@@ -70,6 +73,7 @@ fn until_stable(udp: bool) -> Layers {
 /// The NAKACK4 window capacity, in messages.
 const CAPACITY: u32 = 20;
 
+/// Returns NAKACK4 and UNICAST4, plus an inactive filler layer.
 fn until_acknowledged(udp: bool) -> Layers {
     let nakack =
         Nakack4Config { capacity: CAPACITY, use_mcast_xmit: udp, ..Nakack4Config::default() };
@@ -181,6 +185,7 @@ impl World {
         }
     }
 
+    /// Records the messages delivered to each member.
     fn collect(&mut self) {
         for ((m, unread), me) in self.members.iter_mut().zip(&mut self.unread).zip(MEMBERS) {
             for ev in m.app_events() {

@@ -19,11 +19,13 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) struct Bounds {
     capacity: Capacity,
+    /// The messages that wait for window capacity.
     pub(super) backlog: Backlog,
     /// The consumption of the messages that this member sends to itself.
     own: Intake,
     /// Whether this layer tracks consumption, because there is no flow control layer above.
     counts_consumption: bool,
+    /// The last epoch assigned. Epochs identify receive windows in consumption receipts.
     last_epoch: u32,
 }
 
@@ -43,8 +45,8 @@ impl Bounds {
             cx.ask_above(|reply| Query::Credits(Pool::Unicast, reply)).is_none();
     }
 
-    /// Returns the pool that messages from `src` are charged to. Messages from non-members have
-    /// none: they are held below the application, under a separate limit.
+    /// Returns the flow control pool that messages from `src` are charged to. Messages from
+    /// non-members have none: they are held below the application, under a separate limit.
     fn pool(&self, src: Uuid, cx: &Cx<'_>) -> Option<Pool> {
         (self.counts_consumption && cx.is_member(src)).then_some(Pool::Unicast)
     }
@@ -132,7 +134,8 @@ impl ReliableUnicast {
             && self.receives.get(&peer).is_some_and(waits)
     }
 
-    /// Periodically grants one message to each JGroups sender that might otherwise time out.
+    /// Periodically acknowledges one unconsumed message to each JGroups sender that might
+    /// otherwise time out.
     pub(super) fn keep_senders_alive(&mut self, cx: &mut Cx<'_>) {
         let Some(bounds) = &self.bounds else { return };
         for (peer, conn) in &mut self.receives {
@@ -191,7 +194,7 @@ impl ReliableUnicast {
 
     /// Handles a new view. Refuses the queued messages to members that left, and stops counting
     /// their unconsumed messages, because not all of those will reach the application.
-    pub(super) fn bound_by(&mut self, v: &View, cx: &mut Cx<'_>) {
+    pub(super) fn update_backpressure(&mut self, v: &View, cx: &mut Cx<'_>) {
         let Some(bounds) = &mut self.bounds else { return };
         let gone =
             |dest: Option<Uuid>| dest.filter(|d| !v.contains(*d)).map(SendRefusal::NotMember);
@@ -228,6 +231,7 @@ impl ReliableUnicast {
         }
     }
 
+    /// Refuses all queued messages, because the channel is closing.
     pub(super) fn refuse_all(&mut self, cx: &mut Cx<'_>) {
         if let Some(bounds) = &mut self.bounds {
             bounds.backlog.refuse(|_| Some(SendRefusal::Closed), cx);

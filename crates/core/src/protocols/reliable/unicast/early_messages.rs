@@ -22,12 +22,15 @@ pub(super) struct EarlyMessages {
     bytes: usize,
 }
 
+/// The buffered messages of one peer, with their sequence numbers.
 #[derive(Debug)]
 struct Waiting {
     conn_id: i16,
     messages: Vec<(i64, Message)>,
     bytes: usize,
+    /// When the connection's first message was last requested.
     requested_at: Option<Time>,
+    /// When buffering began for this connection.
     since: Time,
 }
 
@@ -47,7 +50,8 @@ pub(super) enum Offered {
 
 impl EarlyMessages {
     /// Offers message `seqno` of connection `conn_id`. Buffered messages of another connection of
-    /// the same peer are dropped, because only the latest connection counts.
+    /// the same peer are dropped, because only the latest connection counts. `pause` is the minimum
+    /// time between two requests for the first message.
     pub(super) fn offer(
         &mut self,
         peer: Uuid,

@@ -53,8 +53,11 @@ pub struct ReliableUnicast {
     settings: UnicastSettings,
     /// The window limits and backlog (UNICAST4 only).
     bounds: Option<Bounds>,
+    /// The outgoing connections, by peer.
     sends: BTreeMap<Uuid, SendConnection>,
+    /// The incoming connections, by peer.
     receives: BTreeMap<Uuid, ReceiveConnection>,
+    /// Messages that arrived before the first message of their connection.
     early_messages: EarlyMessages,
     view: Option<Arc<View>>,
     /// Survives a restart, so that a new incarnation does not reuse the id of an old connection.
@@ -62,9 +65,11 @@ pub struct ReliableUnicast {
     /// Survives a restart, because peers ignore acknowledgements with an older timestamp than the
     /// last one.
     last_stamp: i32,
+    /// The timers for retransmission requests and acknowledgements.
     schedule: Schedule,
     budget: RetransmitBudget,
     arena: PayloadArena,
+    /// Whether [`REAP`] is armed.
     reaping: bool,
     requests: retransmit::Counters,
     counters: Counters,
@@ -101,7 +106,9 @@ struct Counters {
     received: u64,
     acks_sent: u64,
     acks_received: u64,
+    /// Number of SEND_FIRST_SEQNO requests sent.
     first_asked: u64,
+    /// Number of unacknowledged messages that were abandoned.
     given_up: u64,
 }
 
@@ -150,6 +157,7 @@ impl ReliableUnicast {
         self.last_stamp
     }
 
+    /// Runs the periodic retransmissions, acknowledgements and requests (every `xmit_interval`).
     fn tick(&mut self, cx: &mut Cx<'_>) {
         self.schedule.tick_fired();
         self.resend_unacknowledged(cx);
@@ -168,6 +176,7 @@ impl ReliableUnicast {
         }
     }
 
+    /// Removes expired connections and buffered messages.
     fn reap(&mut self, cx: &mut Cx<'_>) {
         self.reaping = false;
         self.reap_sends(cx);
@@ -189,6 +198,7 @@ impl ReliableUnicast {
         left || (!idle.is_zero() && now.since(used_at) >= idle)
     }
 
+    /// Updates the connection states for a new view.
     fn install(&mut self, v: &Arc<View>, now: Time) {
         let left =
             |m: &Uuid| !v.contains(*m) && self.view.as_ref().is_some_and(|old| old.contains(*m));
@@ -298,7 +308,7 @@ impl Protocol for ReliableUnicast {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.install(v, cx.now);
-                self.bound_by(v, cx);
+                self.update_backpressure(v, cx);
                 self.repeat_unfinished(v, cx);
             }
             (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => {
@@ -317,7 +327,7 @@ impl Protocol for ReliableUnicast {
                 self.request_missing(cx, true);
             }
             TICK => self.tick(cx),
-            PROBE => self.probe_tails(cx),
+            PROBE => self.probe_idle_connections(cx),
             REPORT => self.report(cx),
             _ => self.reap(cx),
         }

@@ -2,7 +2,7 @@
 //! only).
 //!
 //! A probe is sent soon after the last message of a burst, whose loss the receiver cannot detect.
-//! UNICAST4 also sends one in every round, because there an overdue acknowledgement usually
+//! UNICAST4 also sends one every `xmit_interval`, because there an overdue acknowledgement usually
 //! indicates a slow application rather than loss. The probe carries the sender's highest sequence
 //! number. The receiver requests any missing messages up to it and repeats its acknowledgement.
 
@@ -17,6 +17,7 @@ pub(super) struct Probe {
     pub(super) highest: i64,
 }
 
+/// The payload prefix that identifies a probe.
 const MARK: &[u8] = b"RGP1";
 
 impl Probe {

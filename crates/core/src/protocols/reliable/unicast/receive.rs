@@ -1,5 +1,5 @@
 //! The receiving half of a connection: delivers messages in order, requests missing ones, and
-//! acknowledges at a threshold or in the next round.
+//! acknowledges at a threshold or in the next round (every `xmit_interval`).
 
 use super::super::intake::Intake;
 use super::super::syncs::{Arrivals, Mark};
@@ -33,6 +33,7 @@ pub(super) struct ReceiveConnection {
     unacknowledged: u32,
     /// Payload bytes received since the last acknowledgement.
     unacknowledged_bytes: u64,
+    /// When the last message or probe arrived.
     used_at: Time,
 }
 
@@ -108,7 +109,7 @@ impl ReliableUnicast {
     /// Receives unicasts from another member. The caller delivers the messages left in `batch`.
     pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (peer, id) = (batch.src, self.settings.id);
-        let mut early = Batch::new(peer, false, true);
+        let mut oob_first = Batch::new(peer, false, true);
         let mut data = false;
         let mut hold = self.hold_capacity(peer, cx);
         batch.retain(|m| match header(m, id) {
@@ -123,7 +124,7 @@ impl ReliableUnicast {
                 match self.match_connection(peer, conn_id, first, cx.now) {
                     ConnectionMatch::Current => self.accept(peer, seqno, m, cx),
                     ConnectionMatch::New => {
-                        self.begin(peer, (conn_id, seqno), m, &mut early, &mut hold, cx)
+                        self.begin(peer, (conn_id, seqno), m, &mut oob_first, &mut hold, cx)
                     }
                     ConnectionMatch::FirstMissing => {
                         self.buffer_early(peer, conn_id, seqno, m, cx);
@@ -156,7 +157,7 @@ impl ReliableUnicast {
             }
         });
         if data {
-            self.finish(batch, early, cx);
+            self.finish(batch, oob_first, cx);
         }
     }
 
@@ -205,8 +206,8 @@ impl ReliableUnicast {
         conn.state = ConnectionState::Open;
         let bytes = m.length() as u64;
         let mark = syncs::mark(m);
-        let taken = conn.window.accept(seqno, m, cx.now, &mut self.arena);
-        match taken {
+        let acceptance = conn.window.accept(seqno, m, cx.now, &mut self.arena);
+        match acceptance {
             Acceptance::Deliver | Acceptance::Held => {
                 conn.unacknowledged += 1;
                 conn.unacknowledged_bytes += bytes;
@@ -222,7 +223,7 @@ impl ReliableUnicast {
                 conn.intake.repeat_ack();
             }
         }
-        match taken {
+        match acceptance {
             Acceptance::Deliver => {
                 self.counters.received += 1;
                 true
@@ -242,7 +243,7 @@ impl ReliableUnicast {
         peer: Uuid,
         (conn_id, seqno): (i16, i64),
         m: &mut Message,
-        early: &mut Batch,
+        oob_first: &mut Batch,
         hold: &mut HoldBudget,
         cx: &mut Cx<'_>,
     ) -> bool {
@@ -275,7 +276,7 @@ impl ReliableUnicast {
             let Some(conn) = self.receives.get_mut(&peer) else { break };
             if m.has(Flags::OOB) {
                 if self.accept(peer, seqno, &mut m, cx) {
-                    early.push(m);
+                    oob_first.push(m);
                 }
             } else {
                 if let Some(mark) = syncs::mark(&m) {
@@ -290,6 +291,8 @@ impl ReliableUnicast {
         deliver
     }
 
+    /// Buffers a message that arrived before the first one of its connection, and requests that
+    /// one.
     fn buffer_early(
         &mut self,
         peer: Uuid,
@@ -330,14 +333,14 @@ impl ReliableUnicast {
 
     /// Completes a batch that contained data: releases the messages that are now in order, and
     /// sends or schedules an acknowledgement.
-    fn finish(&mut self, batch: &mut Batch, mut early: Batch, cx: &mut Cx<'_>) {
+    fn finish(&mut self, batch: &mut Batch, mut oob_first: Batch, cx: &mut Cx<'_>) {
         let peer = batch.src;
         let Some(conn) = self.receives.get_mut(&peer) else { return };
         let mut released = Batch::new(peer, false, false);
         while let Some(m) = conn.window.release() {
             self.counters.received += 1;
             let to = if m.has(Flags::OOB) {
-                &mut early
+                &mut oob_first
             } else if batch.oob {
                 &mut released
             } else {
@@ -349,12 +352,13 @@ impl ReliableUnicast {
             conn.window.gaps.expedite();
         }
         self.schedule.watch(&conn.window.gaps, cx);
-        self.count(peer, [&mut early, &mut released, batch], cx);
+        self.count(peer, [&mut oob_first, &mut released, batch], cx);
         self.acknowledge_if_due(peer, cx);
-        cx.deliver_up(early);
+        cx.deliver_up(oob_first);
         cx.deliver_up(released);
     }
 
+    /// Handles CLOSE from `peer`.
     fn closed(&mut self, peer: Uuid, conn_id: i16) {
         if self.receives.get(&peer).is_some_and(|c| c.conn_id == conn_id) {
             self.receives.remove(&peer);
@@ -415,10 +419,10 @@ impl ReliableUnicast {
         }
     }
 
-    /// Sends the retransmission requests that are due, either early ones or those of the periodic
-    /// round. Drops connections with gaps whose peer is an unresponsive non-member, because it has
-    /// left or crashed.
-    pub(super) fn request_missing(&mut self, cx: &mut Cx<'_>, early: bool) {
+    /// Sends the retransmission requests that are due, either early ones (shortly after a gap is
+    /// detected) or those of the periodic round. Drops connections with gaps whose peer is an
+    /// unresponsive non-member, because it has left or crashed.
+    pub(super) fn request_missing(&mut self, cx: &mut Cx<'_>, is_early: bool) {
         let (now, timeout) = (cx.now, self.settings.max_retransmit_time);
         self.receives.retain(|peer, conn| {
             let silent = now.since(conn.used_at) >= timeout || conn.state.is_grace_expired(now);
@@ -426,7 +430,7 @@ impl ReliableUnicast {
         });
         let mut requests = Vec::new();
         for (peer, conn) in &mut self.receives {
-            let lists = self.schedule.due(&mut conn.window.gaps, early, cx.now);
+            let lists = self.schedule.due(&mut conn.window.gaps, is_early, cx.now);
             let window = (WindowKind::UnicastReceive, conn.window.delivered());
             requests.extend(lists.into_iter().map(|l| (*peer, window, l)));
         }

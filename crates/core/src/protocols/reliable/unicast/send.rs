@@ -3,7 +3,7 @@
 //!
 //! If the acknowledgement of the last message is overdue, that message is retransmitted so that the
 //! receiver can detect its gaps. JGroups instead waits for a round without progress, and one more
-//! round if there was progress.
+//! round if there was progress. A round is one `xmit_interval`.
 
 use super::super::intake::is_control;
 use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
@@ -33,15 +33,18 @@ pub(super) struct SendConnection {
     conn_id: i16,
     /// Unacknowledged synchronous sends. Tracked only for JGroups peers, which may not run RSVP.
     syncs: OwnSyncs,
+    /// The sent fragments of messages that are not completely sent, for resending after a merge.
     pub(super) unfinished: Unfinished,
     /// The newest timestamp received, or 0 if there is none.
     stamp: i32,
     /// When the oldest unacknowledged message became the oldest.
     stuck_since: Time,
+    /// When the last message was sent.
     used_at: Time,
     /// The acknowledged sequence number in the previous round.
     mark: i64,
-    /// The remaining entries of [`PROBES`].
+    /// The remaining entries of [`PROBES`]. A probe requests an acknowledgement without
+    /// retransmitting a message.
     probes: &'static [Duration],
     /// The sequence number whose acknowledgement a leave waits for.
     awaited: Option<i64>,
@@ -294,7 +297,7 @@ impl ReliableUnicast {
     }
 
     /// Probes the members that have not acknowledged the last message of a finished burst.
-    pub(super) fn probe_tails(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn probe_idle_connections(&mut self, cx: &mut Cx<'_>) {
         let mut probes = Vec::new();
         for (peer, conn) in &mut self.sends {
             if conn.next_probe().is_some_and(|at| at <= cx.now) {
@@ -321,6 +324,7 @@ impl ReliableUnicast {
         }
     }
 
+    /// Summarizes the messages whose acknowledgement a leave still waits for, if there are any.
     pub(super) fn unconfirmed(&self, group: &Group) -> Option<Outstanding> {
         let open = self.sends.iter().filter(|(m, c)| c.unconfirmed() > 0 && group.is_member(**m));
         let count = open.clone().map(|(_, c)| c.unconfirmed()).sum();

@@ -53,12 +53,18 @@ pub(crate) struct Window {
     received: i64,
     limits: Limits,
     slots: Slots,
+    /// The fields that compactly stored messages ([`Kept`]) share.
     pattern: Pattern,
     pub(crate) gaps: Gaps,
+    /// Number of stored messages.
     messages: u64,
+    /// Payload bytes of the stored messages.
     bytes: u64,
+    /// Memory cost of the messages that await delivery, in bytes.
     held: u64,
+    /// Number of delivered messages dropped because of [`Limits::kept`].
     evicted: u64,
+    /// Whether a requested message has arrived since [`Window::take_answered`] was last called.
     answered: bool,
 }
 
@@ -178,16 +184,16 @@ impl Window {
     }
 
     /// Assigns the next sequence number to an outgoing message, stores a copy and returns the
-    /// number. `seal` writes the number into the message. The copy counts as undelivered until the
-    /// loopback arrives.
+    /// number. `write_seqno` writes the number into the message. The copy counts as undelivered
+    /// until the loopback arrives.
     pub(crate) fn append(
         &mut self,
         m: &mut wire::Message,
-        seal: impl FnOnce(i64, &mut wire::Message),
+        write_seqno: impl FnOnce(i64, &mut wire::Message),
     ) -> i64 {
         let seqno = self.received.wrapping_add(1);
         self.received = seqno;
-        seal(seqno, m);
+        write_seqno(seqno, m);
         let kept = self.pattern.keep_copy(seqno, m);
         self.hold(seqno, kept);
         seqno
@@ -404,6 +410,7 @@ impl Window {
         }
     }
 
+    /// Records that `seqno` is delivered on arrival. `next` is whether it is next in order.
     fn deliver_arrival(
         &mut self,
         seqno: i64,
@@ -427,6 +434,7 @@ impl Window {
         self.advance();
     }
 
+    /// Stores a message that awaits delivery.
     fn hold(&mut self, seqno: i64, m: Kept) {
         self.held += least_cost(m.length());
         self.count(&m);
@@ -451,6 +459,7 @@ impl Window {
         }
     }
 
+    /// Drops the oldest delivered messages until the retained ones cost at most `limit` bytes.
     fn evict(&mut self, limit: u64) {
         while self.kept_cost() > limit && self.low != self.delivered {
             self.low = self.low.wrapping_add(1);
@@ -496,7 +505,8 @@ impl Window {
     }
 
     /// Returns the tail repair report for this window, whose sender is `of`. Tail repair is the
-    /// agreement on the last multicasts of a departed member.
+    /// agreement on the last multicasts of a departed member, and `cut` is its earlier decision on
+    /// that sender, if any.
     pub(crate) fn holding(&self, of: Uuid, cut: Option<Cut>) -> Holding {
         let (mut missing, mut ahead) = (Ranges::default(), Ranges::default());
         let mut received = self.delivered;

@@ -8,7 +8,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 const FROM: Uuid = Uuid::new(3 << 32, 3);
+/// Limits of a window that drops messages on delivery.
 const NOTHING_KEPT: Limits = Limits { held: u64::MAX, kept: None };
+/// Limits of a window that retains all delivered messages.
 const KEPT: Limits = Limits { held: u64::MAX, kept: Some(u64::MAX) };
 
 fn message(seqno: i64, oob: bool) -> Message {
@@ -62,6 +64,7 @@ struct Model {
     delivered: i64,
     low: i64,
     received: i64,
+    /// Whether each received message is out-of-band, by offset.
     stored: BTreeMap<i64, bool>,
 }
 

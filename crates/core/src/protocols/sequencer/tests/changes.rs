@@ -1,4 +1,7 @@
 //! Tests of sequencer changes.
+//!
+//! `tagged(n)` is the UUID of rgroups member `n`, initially `g[n - 1]`. `cast` multicasts a text,
+//! and `exchange(&mut g, none)` delivers all messages in flight without loss.
 
 use super::*;
 

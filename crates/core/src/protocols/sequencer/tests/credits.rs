@@ -1,5 +1,5 @@
 //! Tests of end-to-end flow control: queues are bounded, and a slow receiver slows the senders
-//! down.
+//! down. Member 0 starts as the sequencer; `c.cast(sender, length, fill_byte)` multicasts.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::Cluster;

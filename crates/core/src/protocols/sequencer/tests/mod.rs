@@ -39,6 +39,7 @@ fn view(n: u64, members: &[u64]) -> Arc<View> {
     Arc::new(View::new(n, m[0], m))
 }
 
+/// Multicasts `text` from `m`.
 fn cast(m: &mut TestStack, text: &'static str) {
     m.send(Wire::multicast(Body::bytes(text.as_bytes())), None);
 }

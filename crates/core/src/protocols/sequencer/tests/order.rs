@@ -1,4 +1,7 @@
 //! Tests with a single sequencer.
+//!
+//! `tagged(n)` is the UUID of rgroups member `n`, which is `g[n - 1]`. `cast` multicasts a text,
+//! and `exchange(&mut g, none)` delivers all messages in flight without loss.
 
 use super::*;
 use crate::OpId;

@@ -28,6 +28,7 @@ fn group(all: &[u64], config: &StableConfig) -> Vec<TestStack> {
     all.iter().map(|m| member_of(*m, &v, config)).collect()
 }
 
+/// Returns a configuration that reports after `bytes` of multicasts, and never periodically.
 fn volume(bytes: u64) -> StableConfig {
     StableConfig { desired_avg_gossip: Duration::ZERO, max_bytes: ByteSize(bytes) }
 }
@@ -60,6 +61,7 @@ fn digest(list: &[(u64, i64, i64)]) -> Digest {
     list.iter().map(pair).collect()
 }
 
+/// Builds a report in the JGroups format from (member, delivered, received) entries.
 fn vote(v: &View, d: &[(u64, i64, i64)]) -> wire::Message {
     let flags = Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC;
     let mut m = form::named(StableKind::Gossip, v, &digest(d)).with_flags(flags);

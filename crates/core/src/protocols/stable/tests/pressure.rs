@@ -11,8 +11,10 @@ use crate::wire::Body;
 use crate::{MembershipEvent, SendRefusal, StabilityEvent, wire};
 use alloc::boxed::Box;
 
+/// The bytes of multicasts per stability round (`max_bytes`).
 const ROUND: u64 = 20_000;
 const CREDITS: u64 = 20_000;
+/// Maximum bytes of a member's own unstable multicasts.
 const OWN_LIMIT: u64 = 3 * ROUND + 2 * CREDITS;
 /// The upper bound on retained messages for three members, in bytes (invariant F1).
 const CEILING: u64 = 4 * ROUND * 4 + CREDITS * 3;

@@ -1,4 +1,5 @@
-//! Tests of the reference format: delta bases and recovery from loss.
+//! Tests of the reference format, in which STABLE encodes digests as deltas against an earlier
+//! stability vector (the base): choice of the base and recovery from loss.
 
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::stable::*;
@@ -35,6 +36,7 @@ fn view(n: u64, members: &[Uuid]) -> Arc<View> {
     Arc::new(View::new(n, members[0], members))
 }
 
+/// Returns `n` rgroups members. Their `tagged` UUIDs advertise support for the format.
 fn group(n: u64) -> Vec<TestStack> {
     let all: Vec<Uuid> = (1..=n).map(tagged).collect();
     let v = view(1, &all);
@@ -139,14 +141,14 @@ fn jgroups_member_forces_the_jgroups_format() {
 fn member_that_missed_a_vector_uses_the_previous_base() {
     let mut g = group(3);
     run_round(&mut g);
-    let (third, second_at_third) = (tagged(3), Cell::new(0));
+    let (third, lost_results) = (tagged(3), Cell::new(0));
     cast(&mut g);
     exchange(&mut g, |_, to, m| {
         let lost = to == third && kind(m) == Some(StableKind::Stability);
-        second_at_third.set(second_at_third.get() + u32::from(lost));
+        lost_results.set(lost_results.get() + u32::from(lost));
         lost
     });
-    assert_eq!(second_at_third.get(), 1);
+    assert_eq!(lost_results.get(), 1);
     let seen = run_round(&mut g);
     let to_third = seen.iter().filter(|m| m.dest == Some(third.into()));
     let results: Vec<_> = to_third

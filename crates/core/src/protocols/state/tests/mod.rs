@@ -1,5 +1,7 @@
 //! Tests of STATE_TRANSFER messages and of the conditions that delay a cut (the choice of the
 //! seqnos that the state includes). The simulator verifies that cuts are exact.
+//!
+//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 mod stream;
 
@@ -69,6 +71,7 @@ fn fetched(m: &mut TestStack) -> Option<Result<Option<FetchedState>, StateFailur
     })
 }
 
+/// Ends the event-loop iteration, and returns the id and requester of each `StateRequested` event.
 fn requests(m: &mut TestStack) -> Vec<(u64, Uuid)> {
     m.stack.end_turn(m.now);
     let request = |ev| match ev {
@@ -89,6 +92,7 @@ fn response(digest: &Digest, state: Option<&'static str>) -> wire::Message {
     message(id(1), StreamingKind::Response, Some(digest), body).wire
 }
 
+/// Returns a multicast with seqno `n`.
 fn numbered(n: i64, text: &'static str) -> wire::Message {
     let body = Body::bytes(text.as_bytes());
     let header = Header::NakAck(NakAckHeader::Msg(n));

@@ -1,5 +1,7 @@
 //! Tests of streamed state transfer (STATE): messages, windows and timeouts. A cut is the set of
 //! seqnos that the state includes.
+//!
+//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
@@ -94,6 +96,7 @@ fn arrive(m: &mut TestStack, peer: Uuid, kind: StreamingKind, digest: Option<&Di
     m.arrive(0, from(msg, peer));
 }
 
+/// Receives a chunk of `n` bytes from `peer`.
 fn part(m: &mut TestStack, peer: Uuid, n: usize) {
     arrive(m, peer, StreamingKind::Part, None, Body::bytes(vec![7u8; n]));
 }
@@ -142,6 +145,7 @@ fn receive_response(m: &mut TestStack, peer: Uuid) {
     arrive(m, peer, StreamingKind::Response, Some(&cut(&[peer])), Body::Empty);
 }
 
+/// Reports how much of the state the application has consumed.
 fn take(m: &mut TestStack, attempt: u64, taken: Taken) {
     m.stack.submit(m.now, Command::TakeState(TakeState { op: OP, attempt, taken }));
 }

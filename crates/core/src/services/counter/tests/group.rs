@@ -3,6 +3,7 @@
 use super::*;
 use crate::{MembershipEvent, OpId, ServiceRequest};
 
+/// Decides from its sender and receiver whether a message is dropped.
 pub(super) type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
 pub(super) struct Group {
@@ -60,6 +61,7 @@ impl Group {
         self.step();
     }
 
+    /// Starts `action` on the counter "c" at member `i`.
     pub(super) fn ask(&mut self, i: usize, action: CounterAction) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
@@ -122,6 +124,7 @@ impl Group {
         self.lose = Box::new(|_, _, _| false);
     }
 
+    /// Sets the primary status of member `i`'s view.
     pub(super) fn claim(&mut self, i: usize, primary_status: PrimaryStatus) {
         let until = self.members[i].now + 3600 * SECOND;
         let claim =

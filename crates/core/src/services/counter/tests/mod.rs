@@ -1,4 +1,6 @@
 //! Tests of COUNTER with several members.
+//!
+//! A, B and C are members 0, 1 and 2. `g.cut(from, to)` drops the messages in that direction.
 
 mod group;
 
@@ -423,6 +425,7 @@ fn java_function_is_refused_with_a_message() {
     assert!(why.contains("Java function"), "{why}");
 }
 
+/// Returns one payload of each message type of the rgroups extension.
 fn steps() -> Vec<ExtensionPayload> {
     let state = State { value: Some(-5), version: 3 };
     let change = Change { name: "c".into(), state, owner: rgroups_id(1), request: 2, value: 7 };

@@ -3,7 +3,9 @@
 //!
 //! The merge digest is collected before the members stop sending, so it also admits multicasts that
 //! their senders' subgroup delivers before the merged view. Members that a merge reunites therefore
-//! exchange the last sequence number that they used before it, and their windows start there.
+//! exchange the last sequence number that they used before it (their *boundary*), and their
+//! windows start there. A view is *synchronous* if its members agree on the messages to deliver
+//! before it.
 
 use super::super::ReliableMulticast;
 use super::payload;
@@ -22,7 +24,9 @@ pub(super) struct Boundaries {
     view: ViewId,
     /// The last sequence number that this member used before the view.
     own: i64,
+    /// The boundaries received, by member.
     known: BTreeMap<Uuid, i64>,
+    /// The members of other subgroups whose boundary has not arrived.
     missing: BTreeSet<Uuid>,
     /// Whether the view has stopped waiting for `missing`.
     timed_out: bool,

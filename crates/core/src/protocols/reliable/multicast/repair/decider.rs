@@ -2,7 +2,8 @@
 //!
 //! The decider is the survivor that collects the reports, fetches the messages it lacks, and
 //! decides once it no longer depends on any other member. The decision has one cut per sender: the
-//! messages that all survivors deliver.
+//! messages that all survivors deliver. `repair.run` is the repair in progress, and `repair.frozen`
+//! holds the windows of the departed members.
 
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
@@ -131,6 +132,7 @@ impl ReliableMulticast {
         }
     }
 
+    /// Applies the planned cuts, unless a synchronous view change still awaits survivors' messages.
     pub(super) fn decide(&mut self, cx: &mut Cx<'_>) {
         if !self.has_all_of_survivors() {
             // The missing messages have been requested, and the arrival of the last one calls this

@@ -1,5 +1,8 @@
 //! The decision rule: computes from the survivors' reports which messages all of them deliver. The
 //! result for one sender is its *cut*.
+//!
+//! The rule is part of tail repair (agreement on the last multicasts of departed members). A
+//! [`Holding`] is one survivor's summary of its window for one sender.
 
 use super::super::Window;
 use super::payload::{Cut, Holding, Report};
@@ -151,8 +154,10 @@ mod tests {
     use crate::protocols::reliable::window::Limits;
     use crate::{Message, Time};
 
+    /// The departed sender.
     const S: Uuid = Uuid::new(9, 9);
 
+    /// Returns a window summary that is delivered up to `delivered` and also holds `here`.
     fn holding(delivered: i64, here: &[i64]) -> Holding {
         let received = here.iter().copied().fold(delivered, i64::max);
         let missing = (delivered + 1..=received).filter(|n| !here.contains(n)).collect();
@@ -201,6 +206,7 @@ mod tests {
         assert!(!joined(9, 9).exceeds(&cut) && joined(9, 10).exceeds(&cut));
     }
 
+    /// Adds an earlier decision to `h`.
     fn carrying(h: Holding, upto: i64, certain: bool) -> Holding {
         Holding { cut: Some(Cut { upto, ahead: Ranges::default(), certain }), ..h }
     }

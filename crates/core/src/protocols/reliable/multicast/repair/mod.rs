@@ -11,9 +11,9 @@
 //! missing messages and the decision. The decision has one *cut* per sender: the messages that all
 //! survivors deliver.
 //!
-//! Every member retains a decision and its messages until the first stability in a later view, so a
-//! slow member, or the successor of a failed decider, learns the same decision. A member shares a
-//! decision only for views that it has installed since. In a partition, each side decides
+//! Every member retains a decision and its messages until the first STABLE result in a later view,
+//! so a slow member, or the successor of a failed decider, learns the same decision. A member
+//! shares a decision only for views that it has installed since. In a partition, each side decides
 //! separately about the members that both sides lost, and the decisions may differ. After a merge,
 //! members from other subgroups are not consulted.
 //!
@@ -57,6 +57,7 @@ use synchrony::{Gate, Synchrony};
 
 /// Timer that repeats reports and requests while a view is pending.
 pub(super) const REPAIR: TimerKey = TimerKey(5);
+/// The interval of [`REPAIR`].
 const REPEAT: Duration = Duration::from_millis(100);
 /// A survivor that has not reported for this long may have missed the view.
 const MISSES_VIEW: Duration = Duration::from_millis(200);
@@ -75,6 +76,7 @@ const MAX_VIEWS: usize = 64;
 pub(super) struct Repair {
     /// The windows of excluded members, retained for survivors that report late.
     frozen: BTreeMap<Uuid, Frozen>,
+    /// The repair in progress.
     run: Option<ActiveRepair>,
     /// The latest report of each member. It may concern a view that this member has not accepted
     /// yet.
@@ -82,18 +84,24 @@ pub(super) struct Repair {
     /// The views that this member has installed while it had frozen windows. Its decisions are
     /// valid for these views.
     installed: BTreeSet<ViewId>,
+    /// Holds back multicasts during a synchronous view change.
     gate: Gate,
     /// The result of the last synchronous view change: the cut for each survivor's messages.
     survivor_cuts: Option<(ViewId, Vec<(Uuid, Cut)>)>,
+    /// Where each sender's multicasts begin in the last synchronous merged view.
     boundaries: Option<Boundaries>,
     pub(super) counters: Counters,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Counters {
+    /// Number of repairs started.
     pub(super) runs: u64,
+    /// Number of messages of excluded members received from other survivors.
     pub(super) fetched: u64,
+    /// Number of messages sent in response to reports.
     pub(super) pushed: u64,
+    /// Number of repairs after which members may have delivered different messages.
     pub(super) unknown: u64,
 }
 
@@ -101,7 +109,9 @@ pub(super) struct Counters {
 #[derive(Debug)]
 struct Frozen {
     sender: Sender,
+    /// The decision on this sender, or `None` while it is undecided.
     cut: Option<Cut>,
+    /// When the window was frozen.
     since: Time,
 }
 
@@ -123,9 +133,12 @@ struct ActiveRepair {
     foreign: bool,
     /// Present if the survivors also agree on their own messages.
     synchrony: Option<Synchrony>,
+    /// When the repair started.
     since: Time,
     step: RepairPhase,
+    /// When GMS was last asked to resend the view to the survivors that have not reported.
     view_sent_at: Time,
+    /// When this member last sent its report.
     reported_at: Option<Time>,
     /// The first message that was missing when the last decision arrived.
     lacked: Option<(Uuid, i64)>,
@@ -142,7 +155,8 @@ enum RepairPhase {
 }
 
 impl ActiveRepair {
-    /// Returns whether this repair decides on the tail of `m`, an excluded or reunited member.
+    /// Returns whether this repair decides on the tail (the last multicasts) of `m`, an excluded or
+    /// reunited member.
     fn decides_on(&self, m: Uuid) -> bool {
         self.excluded.contains(&m) || self.reunited_to_decide().contains(&m)
     }
@@ -213,6 +227,7 @@ impl Repair {
         self.run.as_ref().is_some_and(|run| run.view.is_merge())
     }
 
+    /// Returns the excluded members and their frozen receive state.
     pub(super) fn excluded(&self) -> impl Iterator<Item = (&Uuid, &Sender)> {
         self.frozen.iter().map(|(m, f)| (m, &f.sender))
     }
@@ -232,9 +247,10 @@ impl Repair {
     /// Returns the other survivors that have not reported for the pending view.
     fn unreported(&self, local: Uuid) -> Vec<Uuid> {
         let Some(run) = &self.run else { return Vec::new() };
-        let whole = |r: &Report| run.synchrony.is_none() || r.own.is_some();
-        let has =
-            |m: &Uuid| self.reports.get(m).is_some_and(|(id, r)| *id == run.view.id && whole(r));
+        let is_complete = |r: &Report| run.synchrony.is_none() || r.own.is_some();
+        let has = |m: &Uuid| {
+            self.reports.get(m).is_some_and(|(id, r)| *id == run.view.id && is_complete(r))
+        };
         self.awaited().into_iter().filter(|m| *m != local && !has(m)).collect()
     }
 
@@ -436,8 +452,8 @@ impl ReliableMulticast {
         self.answer_stored_reports(view.id, cx);
     }
 
-    /// Drops the frozen windows after a stability. It proves that all members have installed the
-    /// current view, so none will ask about earlier members.
+    /// Drops the frozen windows after a STABLE result. It proves that all members have installed
+    /// the current view, so none will ask about earlier members.
     pub(super) fn repair_stable(&mut self) {
         match &self.repair.run {
             Some(run) => self.repair.frozen.retain(|m, _| run.decides_on(*m)),

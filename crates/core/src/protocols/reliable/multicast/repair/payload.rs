@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 /// The first byte of reports and decisions, which distinguishes them from other STABLE payloads.
 const KIND: u8 = StablePayloadKind::TailRepair.to_wire();
+/// The first byte of a [`Boundary`] payload.
 const BOUNDARY: u8 = StablePayloadKind::MergeBoundary.to_wire();
 /// The encoded size of a window without ranges or cut: a UUID, three sequence numbers, two counts
 /// and a flag.
@@ -29,7 +30,8 @@ pub(super) struct Report {
     pub(super) own: Option<SenderState>,
 }
 
-/// A member's own state in a synchronous change.
+/// A member's own state in a synchronous view change, in which the survivors also agree on each
+/// other's messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SenderState {
     /// The last sequence number that the member used.
@@ -43,9 +45,13 @@ pub(super) struct SenderState {
 /// A summary of one receive window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Holding {
+    /// The sender of the messages in the window.
     pub(crate) of: Uuid,
+    /// The highest purged sequence number.
     pub(crate) low: i64,
+    /// The sequence number up to which all messages are delivered.
     pub(crate) delivered: i64,
+    /// The highest sequence number received.
     pub(crate) received: i64,
     /// The missing sequence numbers between `delivered` and `received`.
     pub(crate) missing: Ranges,

@@ -18,6 +18,7 @@ use crate::{Batch, Cx, DropReason, Uuid, ViewId};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
+    /// Sends the decider a summary of this member's windows for the departed members.
     pub(super) fn send_report(&mut self, cx: &mut Cx<'_>) {
         let report = self.repair.own_report();
         let report = self.add_sender_state(report);
@@ -119,6 +120,7 @@ impl ReliableMulticast {
         }
     }
 
+    /// Handles a decision. Applies it if no message is missing, and otherwise reports again.
     fn receive_commit(&mut self, src: Uuid, view: ViewId, commit: &Commit, cx: &mut Cx<'_>) {
         let waits = self.repair.run.as_ref().filter(|run| run.view.id == view);
         let Some(run) = waits.filter(|_| src != cx.local()) else {
@@ -131,7 +133,7 @@ impl ReliableMulticast {
         let synchronous = run.synchrony.is_some();
         // Any remaining messages come in response to the next report, which is sent immediately if
         // this response made progress.
-        let early = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
+        let may_report_again = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
         let lacked = run.lacked;
         let own = self.repair.own_report();
         let undecided: Vec<&Holding> = own.windows.iter().filter(|w| w.cut.is_none()).collect();
@@ -152,7 +154,7 @@ impl ReliableMulticast {
         } else if complete {
             return self.settle(&commit.cuts, cx);
         }
-        if !complete && early && lacks != lacked {
+        if !complete && may_report_again && lacks != lacked {
             self.send_report(cx);
         }
     }

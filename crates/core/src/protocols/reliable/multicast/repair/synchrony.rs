@@ -100,8 +100,8 @@ impl super::Repair {
         }
     }
 
-    /// Voids the waiting multicasts that were ordered for the view that has just ended. This cannot
-    /// wait for the thaw: by then SEQUENCER has added messages of the new view.
+    /// Invalidates the waiting multicasts that were ordered for the view that has ended. This
+    /// cannot wait until the gate opens: by then SEQUENCER has added messages of the new view.
     pub(in super::super) fn void_held_back(&mut self, cx: &Cx<'_>) {
         if let Gate::Closed(waiting) = &mut self.gate {
             waiting.iter_mut().for_each(|msg| void_if_sequencer_replaced(msg, cx));
@@ -149,6 +149,7 @@ impl super::Repair {
             || self.survivor_cuts.as_ref().is_some_and(|(id, _)| *id == view)
     }
 
+    /// Returns the cuts of the synchronous change in progress, once they are decided.
     fn decided(&self) -> Option<&Vec<(Uuid, Cut)>> {
         self.run.as_ref()?.synchrony.as_ref()?.decided.as_ref()
     }
@@ -228,7 +229,8 @@ impl ReliableMulticast {
         self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
     }
 
-    /// Completes the synchronous change if no more messages or boundaries are awaited.
+    /// Completes the synchronous change if no more messages or boundaries (the last sequence
+    /// numbers that members of other subgroups used before a merge) are awaited.
     pub(in super::super) fn complete(&mut self, cx: &mut Cx<'_>) {
         if self.repair.decided().is_none() || !self.has_all_of_survivors() {
             return;
@@ -319,10 +321,10 @@ impl ReliableMulticast {
     pub(in super::super) fn release_held_multicasts(&mut self, cx: &mut Cx<'_>) {
         let Gate::Closed(waiting) = core::mem::take(&mut self.repair.gate) else { return };
         for (m, sender) in &mut self.senders {
-            let (mut batch, mut early) = (Batch::new(*m, true, false), Batch::new(*m, true, true));
+            let (mut batch, mut oob) = (Batch::new(*m, true, false), Batch::new(*m, true, true));
             let window = &mut sender.window;
             while let Some(msg) = window.release() {
-                let to = if msg.has(Flags::OOB) { &mut early } else { &mut batch };
+                let to = if msg.has(Flags::OOB) { &mut oob } else { &mut batch };
                 to.push(msg.into());
             }
             // Gaps do not delay out-of-band messages.
@@ -332,11 +334,11 @@ impl ReliableMulticast {
                 if window.holds_oob(n)
                     && let Some(msg) = window.deliver_held(n)
                 {
-                    early.push(msg.into());
+                    oob.push(msg.into());
                 }
             }
-            self.counters.received += (batch.len() + early.len()) as u64;
-            cx.deliver_up(early);
+            self.counters.received += (batch.len() + oob.len()) as u64;
+            cx.deliver_up(oob);
             cx.deliver_up(batch);
         }
         for mut msg in waiting {

@@ -102,6 +102,7 @@ fn member_two() -> TestStack {
     s
 }
 
+/// Passes `m` to `s` as a message from member `n`.
 fn from(s: &mut TestStack, n: u64, mut m: crate::wire::Message) {
     m.src = Some(survivor(n).into());
     s.arrive(n, m);
@@ -116,6 +117,7 @@ fn report_empty_tail(s: &mut TestStack, about: &View) {
     from(s, 3, payload::report(survivor(2), about.id, &report));
 }
 
+/// Returns the decisions that `s` has sent since the last call.
 fn decisions(s: &mut TestStack) -> Vec<Commit> {
     let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
     repairs

@@ -25,6 +25,7 @@ fn new_group(all: &[u64]) -> Vec<TestStack> {
     all.iter().map(|m| new_member(*m, all, config())).collect()
 }
 
+/// Returns the NAKACK4 header of `m`.
 fn nak4(m: &wire::Message) -> Option<&NakAckHeader> {
     match m.headers.get(ProtId::NAKACK4) {
         Some(Header::NakAck(h)) => Some(h),
@@ -32,6 +33,7 @@ fn nak4(m: &wire::Message) -> Option<&NakAckHeader> {
     }
 }
 
+/// Returns the sequence numbers of the data messages in `sent`.
 fn numbers(sent: &[wire::Message]) -> Vec<i64> {
     let number = |m: &wire::Message| match nak4(m) {
         Some(NakAckHeader::Msg(n)) => Some(*n),
@@ -59,11 +61,11 @@ fn ack(n: i64) -> wire::Message {
 
 /// Returns the receipts for the messages delivered to `s` since the last call.
 fn take_receipts(s: &mut TestStack) -> Vec<Consumed> {
-    let given = |ev| match ev {
+    let receipts_of = |ev| match ev {
         AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
     };
-    s.app_events().into_iter().flat_map(given).collect()
+    s.app_events().into_iter().flat_map(receipts_of).collect()
 }
 
 fn consume(s: &mut TestStack, receipts: Vec<Consumed>) {
@@ -405,6 +407,7 @@ fn rgroups_members_also_limit_window_bytes() {
         tagged(1),
         [layer, Box::new(crate::protocols::admission::Admission::new(Default::default()))].into(),
     );
+    // `tagged` UUIDs identify rgroups members.
     let both = crate::View::new(1, tagged(1), [tagged(1), tagged(2)]);
     a.install(alloc::sync::Arc::new(both));
     for _ in 0..3 {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::{MembershipEvent, StabilityEvent};
 
+/// Returns a member that has not joined yet.
 fn newcomer(me: u64) -> TestStack {
     TestStack::new(me, [Box::new(ReliableMulticast::new(tcp())) as Box<dyn Protocol>].into())
 }

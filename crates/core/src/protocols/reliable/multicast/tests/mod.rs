@@ -17,8 +17,10 @@ mod order;
 mod stability;
 
 const MS: Duration = Duration::from_millis(1);
+/// The default `xmit_interval`.
 const ROUND: Duration = Duration::from_secs(1);
 
+/// Returns a configuration that retransmits by unicast, as the TCP presets do.
 fn tcp() -> Nakack2Config {
     Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() }
 }
@@ -48,6 +50,7 @@ fn delivered_texts(s: &mut TestStack) -> Vec<String> {
     s.delivered().into_iter().map(|(_, b)| String::from_utf8_lossy(&b).into_owned()).collect()
 }
 
+/// Returns the NAKACK2 header of `m`.
 fn nak(m: &wire::Message) -> Option<&NakAckHeader> {
     match m.headers.get(ProtId::NAKACK2) {
         Some(Header::NakAck(h)) => Some(h),
@@ -73,6 +76,7 @@ fn gauge(s: &TestStack, name: &str) -> u64 {
     found.expect("the gauge exists")
 }
 
+/// Builds a digest from (member, delivered, received) entries.
 fn pairs(list: &[(u64, i64, i64)]) -> Digest {
     let pair = |(m, delivered, received): &(u64, i64, i64)| {
         (id(*m), SeqnoPair { delivered: *delivered, received: *received })
@@ -80,6 +84,7 @@ fn pairs(list: &[(u64, i64, i64)]) -> Digest {
     list.iter().map(pair).collect()
 }
 
+/// Returns a snapshot of the window of `s` for sender `of`.
 fn windows(s: &TestStack, of: u64) -> WindowGauge {
     let Some(all) = s.ask(|reply| Query::Windows(reply)) else { panic!("no windows") };
     *all.iter().find(|w| w.peer == id(of)).expect("the member has a window")

@@ -27,6 +27,7 @@ fn mixed(n: i64) -> wire::Message {
     numbered(n, m)
 }
 
+/// Asserts that all five messages were delivered once, and the regular ones in order.
 fn check(got: &[String], order: &[i64]) {
     let mut sorted = got.to_vec();
     sorted.sort();

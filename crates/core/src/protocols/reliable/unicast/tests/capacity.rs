@@ -54,11 +54,11 @@ fn acks(sent: &[wire::Message]) -> Vec<i64> {
 }
 
 fn take_receipts(s: &mut TestStack) -> Vec<Consumed> {
-    let given = |ev| match ev {
+    let receipts_of = |ev| match ev {
         AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
     };
-    s.app_events().into_iter().flat_map(given).collect()
+    s.app_events().into_iter().flat_map(receipts_of).collect()
 }
 
 fn consume(s: &mut TestStack, receipts: Vec<Consumed>) {

@@ -9,6 +9,7 @@ fn send(g: &mut [TestStack], n: u32) {
     }
 }
 
+/// Returns the payloads that `send` produces for `n` messages.
 fn numbers(n: u32) -> Vec<String> {
     (1..=n).map(|i| i.to_string()).collect()
 }

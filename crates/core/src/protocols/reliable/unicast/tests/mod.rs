@@ -12,6 +12,7 @@ mod loss;
 mod order;
 
 const MS: Duration = Duration::from_millis(1);
+/// The default `xmit_interval`.
 const ROUND: Duration = Duration::from_millis(500);
 
 /// Returns a stack that has not installed a view.
@@ -50,6 +51,7 @@ fn unicast(m: &wire::Message) -> Option<UnicastHeader> {
     }
 }
 
+/// Returns the sequence number of a data message.
 fn number(m: &wire::Message) -> Option<i64> {
     match unicast(m) {
         Some(UnicastHeader::Data { seqno, .. }) => Some(seqno),
