@@ -31,7 +31,7 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
                     loop {
                         tokio::select! {
                             sent = &mut sending => {
-                                sent.map_err(|e| Failure::run(format!("cannot send: {e}")))?;
+                                sent.map_err(|e| Failure::run(format!("cannot send the message: {e}")))?;
                                 break;
                             }
                             ev = events.next() => if let Some(ev) = ev { show(&ch, &ev, json).await },

@@ -62,7 +62,10 @@ fn parse_operation(a: &CounterArgs) -> Result<Operation, Failure> {
                 CounterAction::Watch => ("watch", "no number"),
                 CounterAction::Delete => ("delete", "no number"),
             };
-            return Err(Failure::usage(format!("{name} takes {needs}, not {}", numbers.len())));
+            return Err(Failure::usage(format!(
+                "counter {name} takes {needs}, but got {}",
+                numbers.len()
+            )));
         }
     })
 }
@@ -120,7 +123,8 @@ fn print_value(name: &str, value: i64, swapped: Option<bool>, json: bool) {
 }
 
 fn failed(name: &str, e: &CounterError) -> Failure {
-    let f = Failure::run(format!("counter {}: {e}", output::escaped(name))).coded(e.code());
+    let f =
+        Failure::run(format!("cannot use counter {}: {e}", output::escaped(name))).coded(e.code());
     match e.hint() {
         Some(hint) => f.hint(hint),
         None => f,

@@ -130,7 +130,7 @@ fn run_on(
     let runtime = runtime
         .enable_all()
         .build()
-        .map_err(|e| Failure::run(format!("cannot start the runtime: {e}")))?;
+        .map_err(|e| Failure::run(format!("cannot start the async runtime: {e}")))?;
     let outcome = runtime.block_on(command);
     // A thread blocked on standard input cannot be cancelled, and the program must not wait for
     // another line before it exits.

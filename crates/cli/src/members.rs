@@ -50,7 +50,10 @@ pub(crate) async fn resolve(ch: &Channel, name: &str) -> Result<Address, Failure
     let members = || view.members().iter().copied();
     let matches = |m: &Address| ch.name_of(*m).as_deref() == Some(name) || m.to_string() == name;
     match members().filter(matches).collect::<Vec<_>>().as_slice() {
-        [] => Err(Failure::run(format!("no member {name:?} in {}", output::view(ch, &view)))),
+        [] => Err(Failure::run(format!(
+            "cannot resolve name: no member {name:?} in {}",
+            output::view(ch, &view)
+        ))),
         [member] => {
             for unnamed in members().filter(|m| m != member && ch.name_of(*m).is_none()) {
                 tracing::warn!("member {unnamed} has not announced its name; it may be {name:?}");
@@ -59,8 +62,11 @@ pub(crate) async fn resolve(ch: &Channel, name: &str) -> Result<Address, Failure
         }
         several => {
             let addresses: Vec<String> = several.iter().map(Address::to_string).collect();
-            let message =
-                format!("{} members are named {name:?}: {}", several.len(), addresses.join(", "));
+            let message = format!(
+                "ambiguous name: {} members are named {name:?}: {}",
+                several.len(),
+                addresses.join(", ")
+            );
             Err(Failure::run(message)
                 .hint("use one of these addresses instead of the name, or choose unique names"))
         }

@@ -50,7 +50,8 @@ async fn request(
     let rpc = Dispatcher::builder(ch).build();
     let options = CallOptions { wait: a.wait.into(), timeout: a.within, ..CallOptions::default() };
     let responses = rpc.call_values(to, call, options).await;
-    let responses = responses.map_err(|e| Failure::run(e.to_string()).coded(e.code()))?;
+    let responses =
+        responses.map_err(|e| Failure::run(format!("request failed: {e}")).coded(e.code()))?;
     responses.iter().for_each(|(member, response)| show(ch, member, response, json));
     Ok(if is_complete(a.wait, &responses) { 0 } else { 5 })
 }

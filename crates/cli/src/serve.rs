@@ -79,7 +79,7 @@ async fn execute(command: &[String], args: &[ObjectValue]) -> Result<ObjectValue
         return Ok(ObjectValue::Str(text(&ended.stdout)));
     }
     Err(match text(&ended.stderr) {
-        message if message.is_empty() => ended.status.to_string(),
+        message if message.is_empty() => format!("the program failed: {}", ended.status),
         message => message,
     })
 }
@@ -98,7 +98,9 @@ fn text(value: &ObjectValue) -> Result<String, String> {
             return Err("cannot run the program: an argument contains NUL".into());
         }
         ObjectValue::Str(v) => v.clone(),
-        other => return Err(format!("unsupported argument type: {other:?}")),
+        other => {
+            return Err(format!("cannot run the program: unsupported argument type: {other:?}"));
+        }
     })
 }
 

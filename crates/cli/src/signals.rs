@@ -12,8 +12,9 @@ pub(crate) struct Signals {
 impl Signals {
     /// Starts listening.
     pub(crate) fn new() -> Result<Self, Failure> {
-        let on =
-            |kind| signal(kind).map_err(|e| Failure::run(format!("cannot handle signals: {e}")));
+        let on = |kind| {
+            signal(kind).map_err(|e| Failure::run(format!("cannot install a signal handler: {e}")))
+        };
         Ok(Self {
             interrupt: on(SignalKind::interrupt())?,
             terminate: on(SignalKind::terminate())?,
@@ -35,7 +36,7 @@ pub(crate) async fn leave(ch: rgroups::Channel, signals: &mut Signals) -> bool {
     tokio::select! {
         left = ch.close() => {
             if let Err(e) = &left {
-                anstream::eprintln!("warning: {e}");
+                anstream::eprintln!("warning: did not leave the group cleanly: {e}");
             }
             !matches!(left, Err(rgroups::CloseError::Undelivered { .. }))
         }

@@ -65,7 +65,8 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
     }
     progress.clear();
     let Some(provider) = reader.provider() else {
-        let message = format!("no other member of {:?} has a state", a.cluster);
+        let message =
+            format!("cannot fetch the state: no other member of {:?} has a state", a.cluster);
         return Err(Failure::join(message).hint("list the members with: rgroups view"));
     };
     sink.end().map_err(write_failed)?;
@@ -205,7 +206,7 @@ impl Progress {
 fn failed(e: &StateError) -> Failure {
     let f = match e {
         StateError::NoProvider { .. } | StateError::TimedOut { .. } => Failure::join(e.to_string()),
-        _ => Failure::run(e.to_string()),
+        _ => Failure::run(format!("cannot fetch the state: {e}")),
     };
     match e.hint() {
         Some(hint) => f.coded(e.code()).hint(hint),

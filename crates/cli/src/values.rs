@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 /// Parses an argument as text, or as `int:5`, `long:5`, `double:0.5`, `bool:true`, `bytes:0aff` or
 /// `null:`.
 pub(crate) fn value(word: &str) -> Result<ObjectValue, Failure> {
-    let invalid = |expected: &str| Failure::usage(format!("{word:?} is not {expected}"));
+    let invalid =
+        |expected: &str| Failure::usage(format!("cannot parse value: {word:?} is not {expected}"));
     Ok(match word.split_once(':') {
         Some(("int", n)) => n.parse::<i32>().map_err(|_| invalid("an int"))?.into(),
         Some(("long", n)) => n.parse::<i64>().map_err(|_| invalid("a long"))?.into(),

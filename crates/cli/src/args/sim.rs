@@ -118,7 +118,7 @@ pub(crate) enum SimAction {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SimShape {
     /// Fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
-    /// apart, strangers or mixed. Seeds cycle through a comma-separated list; `sends` stands for
+    /// apart, foreign or mixed. Seeds cycle through a comma-separated list; `sends` stands for
     /// lossy, burst, slow, frozen, churn and star with `--sends`. `all` draws the profile and every
     /// option that is not given, independently for each seed; `--order=false` pins a feature off.
     #[arg(long, default_value = "lossy")]
@@ -153,7 +153,7 @@ pub(crate) struct SimShape {
     pub(crate) maps: Option<bool>,
     /// Send bursts of multicasts around every fault, which the stack processes as message runs.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(crate) rows: Option<bool>,
+    pub(crate) bursts: Option<bool>,
     /// Set random combinations of all message flags.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) flags: Option<bool>,

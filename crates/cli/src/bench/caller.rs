@@ -23,7 +23,10 @@ type Latencies = hdrhistogram::Histogram<u64>;
 
 /// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
-    let (ch, events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
+    let (ch, events) = builder(a)?
+        .connect(&a.cluster)
+        .await
+        .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
     serve(a, ch, events).await
 }
 
@@ -33,8 +36,9 @@ pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
     const PUMP_TIMEOUT: Duration = Duration::from_millis(10);
     let a = a.clone();
     let work = tokio::task::spawn_blocking(move || {
-        let (mut pump, events) =
-            builder(&a)?.connect_pumped(&a.cluster).map_err(|e| e.to_string())?;
+        let (mut pump, events) = builder(&a)?
+            .connect_pumped(&a.cluster)
+            .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
         while pump.channel().is_none() && pump.pump(PUMP_TIMEOUT) {}
         let mut serving =
             pin!(serve(&a, pump.channel().ok_or("failed to join the benchmark cluster")?, events));
@@ -49,7 +53,7 @@ pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
             }
         }
     });
-    work.await.map_err(|e| e.to_string())?
+    work.await.map_err(|e| format!("the worker task failed: {e}"))?
 }
 
 async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(), String> {
@@ -58,7 +62,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
         let Instruction::Call(calls) = instruction else { continue };
-        let (cpu, began) = (machine::own_us(), Instant::now());
+        let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
         let latency = match a.index {
             0 => Some(call(calls, &members, &ch, &mut events).await?),
             _ => echo(&ch, &mut events).await.map(|()| None)?,
@@ -66,7 +70,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
         send_report(&Report::Done(Measurements {
             delivered: calls.count,
             wall_us: began.elapsed().as_micros() as u64,
-            cpu_us: machine::own_us() - cpu,
+            cpu_us: machine::process_cpu_micros() - cpu,
             peak_kb: machine::peak_kb(),
             latency: latency.as_ref().map(recorded).unwrap_or_default(),
             ..Measurements::default()
@@ -104,7 +108,9 @@ async fn call(
             consume_until_done(sending, events).await?
         }
     };
-    ch.send(Message::multicast(first(END_OF_ROUND))).await.map_err(|e| e.to_string())?;
+    ch.send(Message::multicast(first(END_OF_ROUND)))
+        .await
+        .map_err(|e| format!("cannot send the end-of-round message: {e}"))?;
     Ok(latencies)
 }
 
@@ -133,7 +139,7 @@ async fn round_trips(
         let began = Instant::now();
         let replied = async {
             let sent = ch.send(Message::unicast(to, message.clone())).await;
-            sent.map_err(|e| e.to_string())?;
+            sent.map_err(|e| format!("cannot send a round-trip message: {e}"))?;
             loop {
                 match events.next().await {
                     Some(Event::Message(m)) if m.source() == Some(to) => return Ok(()),
@@ -164,7 +170,7 @@ async fn synchronous(
     for n in 0..count {
         let began = Instant::now();
         let outcome = ch.send_and_wait(Message::multicast(message.clone()), sync.clone()).await;
-        let outcome = outcome.map_err(|e| e.to_string())?;
+        let outcome = outcome.map_err(|e| format!("synchronous multicast {n} failed: {e}"))?;
         if outcome.acknowledged.len() != members {
             return Err(format!("multicast {n} was not acknowledged by all members: {outcome:?}"));
         }
@@ -201,7 +207,7 @@ async fn echo(ch: &Channel, events: &mut Events) -> Result<(), String> {
         match bytes.first() {
             Some(&ECHO) => {
                 let sent = ch.send(Message::unicast(from, bytes.clone())).await;
-                sent.map_err(|e| e.to_string())?;
+                sent.map_err(|e| format!("cannot send a round-trip message: {e}"))?;
             }
             Some(&END_OF_ROUND) => return Ok(()),
             _ => {}

@@ -76,7 +76,7 @@ fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Measure
     }
     let mut latencies = histogram().ok_or(io::ErrorKind::OutOfMemory)?;
     let mut message = vec![0; calls.size];
-    let (cpu, began) = (machine::own_us(), Instant::now());
+    let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
     for _ in 0..calls.count {
         let called = Instant::now();
         for mut link in links.iter().filter(|_| index == 0) {
@@ -93,6 +93,7 @@ fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Measure
             latencies.saturating_record(called.elapsed().as_nanos() as u64);
         }
     }
-    let (wall_us, cpu_us) = (began.elapsed().as_micros() as u64, machine::own_us() - cpu);
+    let (wall_us, cpu_us) =
+        (began.elapsed().as_micros() as u64, machine::process_cpu_micros() - cpu);
     Ok(Measurements { wall_us, cpu_us, latency: recorded(&latencies), ..Measurements::default() })
 }

@@ -51,11 +51,16 @@ pub(super) fn serve<B: BareSockets>(
     let mut connect = Some(connect);
     let mut bare = None;
     for line in io::stdin().lock().lines() {
-        let line = line.map_err(|e| e.to_string())?;
-        match serde_json::from_str(&line).map_err(|e| e.to_string())? {
+        let line = line.map_err(|e| format!("cannot read an instruction from stdin: {e}"))?;
+        match serde_json::from_str(&line)
+            .map_err(|e| format!("cannot parse an instruction: {e}"))?
+        {
             Instruction::Peers { at } => {
                 let connect = connect.take().ok_or("cannot connect: already connected to peers")?;
-                bare = Some(connect(&at).map_err(|e| e.to_string())?);
+                bare = Some(
+                    connect(&at)
+                        .map_err(|e| format!("cannot connect to the other workers: {e}"))?,
+                );
             }
             Instruction::Call(_) | Instruction::Mix(_) => {}
             Instruction::Go(round) => {
@@ -73,7 +78,7 @@ fn run_round<B: BareSockets>(
     round: Round,
     bare: &mut B,
 ) -> Result<Measurements, String> {
-    let (cpu, lost) = (machine::own_us(), bare.lost());
+    let (cpu, lost) = (machine::process_cpu_micros(), bare.lost());
     let began = Instant::now();
     let end = began + Duration::from_millis(round.for_ms);
     let mut verifier = RoundVerifier::new(round)?;
@@ -84,7 +89,7 @@ fn run_round<B: BareSockets>(
     while sending || !verifier.is_complete() {
         while sending && bare.can_send() {
             sending = batch.fill(end);
-            bare.send(&batch.bytes).map_err(|e| e.to_string())?;
+            bare.send(&batch.bytes).map_err(|e| format!("cannot send a batch: {e}"))?;
         }
         bare.receive(true, &mut |from, message| {
             // Copy the message, as delivery to an application would.
@@ -103,7 +108,7 @@ fn run_round<B: BareSockets>(
         delivered: verifier.delivered,
         bytes: verifier.bytes,
         wall_us: began.elapsed().as_micros() as u64,
-        cpu_us: machine::own_us() - cpu,
+        cpu_us: machine::process_cpu_micros() - cpu,
         peak_kb: machine::peak_kb(),
         latency: verifier.latency(),
         lost: bare.lost() - lost,

@@ -12,11 +12,14 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let index = a.index;
     let work = tokio::task::spawn_blocking(move || {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|e| e.to_string())?;
-        let at = listener.local_addr().map_err(|e| e.to_string())?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .map_err(|e| format!("cannot bind a TCP listener: {e}"))?;
+        let at = listener
+            .local_addr()
+            .map_err(|e| format!("cannot get the TCP listener address: {e}"))?;
         floor::serve(index, Some(at), |at| Tcp::connect(index, &listener, at))
     });
-    work.await.map_err(|e| e.to_string())?
+    work.await.map_err(|e| format!("the TCP worker task failed: {e}"))?
 }
 
 /// One worker's connections to all other workers.
@@ -90,7 +93,7 @@ impl Peer {
             Ok(0) => return Err(format!("cannot receive: worker {} disconnected", self.index)),
             Ok(n) => n,
             Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(false),
-            Err(e) => return Err(e.to_string()),
+            Err(e) => return Err(format!("cannot receive over TCP: {e}")),
         };
         let mut new = &buffer[..n];
         // Complete the partial message first, then parse the remainder in place.
@@ -123,7 +126,7 @@ impl BareSockets for Tcp {
     }
 
     fn receive(&mut self, wait: bool, take: &mut OnMessage<'_>) -> Result<(), String> {
-        let mut any = self.write().map_err(|e| e.to_string())?;
+        let mut any = self.write().map_err(|e| format!("cannot send over TCP: {e}"))?;
         if !self.looped {
             self.looped = true;
             any = true;
@@ -135,7 +138,7 @@ impl BareSockets for Tcp {
         if !any && wait {
             let full = self.peers.iter().filter(|p| p.written < self.batch.len());
             floor::wait(self.peers.iter().map(|p| &p.stream), full.map(|p| &p.stream))
-                .map_err(|e| e.to_string())?;
+                .map_err(|e| format!("cannot poll the TCP sockets: {e}"))?;
         }
         Ok(())
     }

@@ -22,16 +22,17 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (index, nodes, cluster) = (a.index, a.nodes, a.cluster.clone());
     let work = tokio::task::spawn_blocking(move || {
         let group = group(&cluster);
-        let own = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|e| e.to_string())?;
-        let at = own.local_addr().map_err(|e| e.to_string())?;
+        let own = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
+            .map_err(|e| format!("cannot bind a UDP socket: {e}"))?;
+        let at = own.local_addr().map_err(|e| format!("cannot get the UDP socket address: {e}"))?;
         let open = || Udp::open(index, nodes, group, own);
-        let mut udp = open().map_err(|e| e.to_string())?;
+        let mut udp = open().map_err(|e| format!("cannot set up the UDP sockets: {e}"))?;
         floor::serve(index, Some(at), |at| {
             udp.peers = at.to_vec();
             Ok(udp)
         })
     });
-    work.await.map_err(|e| e.to_string())?
+    work.await.map_err(|e| format!("the UDP worker task failed: {e}"))?
 }
 
 /// Derives a multicast group for this run from the number at the end of the cluster name.
@@ -102,7 +103,7 @@ impl Udp {
             let n = match self.all.recv(&mut self.buffer) {
                 Ok(n) => n,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(any),
-                Err(e) => return Err(e.to_string()),
+                Err(e) => return Err(format!("cannot receive a UDP datagram: {e}")),
             };
             any = true;
             let datagram = &self.buffer[..n];
@@ -127,7 +128,7 @@ impl Udp {
         self.acked[of] = consumed;
         let Some(to) = self.peers.get(of) else { return Ok(()) };
         let sent = self.own.send_to(&head(self.index, consumed), to);
-        sent.map(|_| ()).map_err(|e| e.to_string())
+        sent.map(|_| ()).map_err(|e| format!("cannot send an acknowledgement: {e}"))
     }
 
     fn receive_acks(&mut self) -> Result<bool, String> {
@@ -137,7 +138,7 @@ impl Udp {
             match self.own.recv(&mut ack) {
                 Ok(_) => any = true,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(any),
-                Err(e) => return Err(e.to_string()),
+                Err(e) => return Err(format!("cannot receive a UDP datagram: {e}")),
             }
             let (by, consumed) = read_head(&ack);
             if let Some(known) = self.acked_by_peer.get_mut(by) {
@@ -185,7 +186,7 @@ impl BareSockets for Udp {
         let any = self.receive_multicasts(take)? | self.receive_acks()?;
         if !any && wait {
             floor::wait([&self.all, &self.own].into_iter(), std::iter::empty())
-                .map_err(|e| e.to_string())?;
+                .map_err(|e| format!("cannot poll the UDP sockets: {e}"))?;
         }
         Ok(())
     }

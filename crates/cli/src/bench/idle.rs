@@ -19,9 +19,10 @@ pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {
         .await
         .map_err(late)??;
     let formed = began.elapsed().as_secs_f64() * 1e3;
-    let (cpu, began) = (machine::own_us(), Instant::now());
+    let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
     tokio::time::sleep(a.time).await;
-    let percent = (machine::own_us() - cpu) as f64 / 1e4 / began.elapsed().as_secs_f64();
+    let percent =
+        (machine::process_cpu_micros() - cpu) as f64 / 1e4 / began.elapsed().as_secs_f64();
     let memory = machine::peak_kb() as f64 / 1e3;
     let n = members.len();
     output::line(&match json {

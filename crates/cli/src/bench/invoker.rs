@@ -23,7 +23,10 @@ struct Timings {
 
 /// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
-    let (ch, mut events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
+    let (ch, mut events) = builder(a)?
+        .connect(&a.cluster)
+        .await
+        .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
     let (value, stored) = watch::channel(Bytes::new());
     let rpc = dispatcher(&ch, stored);
     let mut instructions = instructions();
@@ -54,7 +57,7 @@ async fn run_round(
     members: &[Address],
     rpc: &Dispatcher,
 ) -> Result<Measurements, String> {
-    let (cpu, began) = (machine::own_us(), Instant::now());
+    let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
     let callers = if index < mix.clients { usize::from(mix.callers) } else { 0 };
     let end = began + Duration::from_millis(mix.for_ms);
     let all = Arc::new(Mutex::new(Timings::new()?));
@@ -64,17 +67,17 @@ async fn run_round(
     };
     let running: Vec<_> = (0..callers).map(start).collect();
     for caller in running {
-        caller.await.map_err(|e| e.to_string())??;
+        caller.await.map_err(|e| format!("an RPC client task failed: {e}"))??;
     }
     if callers == 0 {
         // Keep measuring while this member serves the others' calls.
         tokio::time::sleep_until(end.into()).await;
     }
-    let all = all.lock().map_err(|e| e.to_string())?;
+    let all = all.lock().map_err(|e| format!("cannot read the latencies: {e}"))?;
     Ok(Measurements {
         delivered: all.reads.len() + all.writes.len(),
         wall_us: began.elapsed().as_micros() as u64,
-        cpu_us: machine::own_us() - cpu,
+        cpu_us: machine::process_cpu_micros() - cpu,
         peak_kb: machine::peak_kb(),
         latency: recorded(&all.reads),
         writes: recorded(&all.writes),
@@ -134,7 +137,8 @@ impl Invoker {
             responses
                 .and_then(|responses| responses.all_ok())
                 .map_err(|e| format!("RPC {method} failed: {e}"))?;
-            let mut timings = timings.lock().map_err(|e| e.to_string())?;
+            let mut timings =
+                timings.lock().map_err(|e| format!("cannot record the latency: {e}"))?;
             let all = if is_read { &mut timings.reads } else { &mut timings.writes };
             all.saturating_record(began.elapsed().as_nanos() as u64);
         }

@@ -29,7 +29,7 @@ pub(super) async fn wait_until_idle() {
 }
 
 /// Returns the cumulative CPU time of this process, in microseconds.
-pub(super) fn own_us() -> u64 {
+pub(super) fn process_cpu_micros() -> u64 {
     let text = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The name of the program is in parentheses and may contain anything.
     let Some((_, rest)) = text.rsplit_once(')') else { return 0 };
@@ -66,9 +66,9 @@ mod tests {
     fn linux_reports_cpu_and_memory() {
         assert!(busy_us().expect("/proc/stat") > 0);
         assert!(peak_kb() > 100, "{}", peak_kb());
-        let before = own_us();
+        let before = process_cpu_micros();
         let began = std::time::Instant::now();
-        while own_us() == before {
+        while process_cpu_micros() == before {
             assert!(began.elapsed().as_secs() < 30, "processor time does not pass");
         }
     }

@@ -25,7 +25,10 @@ const RETRANSMIT_COUNTERS: [&str; 2] = ["retransmissions", "num_xmits"];
 
 /// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
-    let (ch, mut events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
+    let (ch, mut events) = builder(a)?
+        .connect(&a.cluster)
+        .await
+        .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
     let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
     send_report(&Report::Ready { at: None });
@@ -47,8 +50,9 @@ pub(super) fn builder(a: &BenchMemberArgs) -> Result<ChannelBuilder, String> {
     let hosts: Vec<_> = a.hosts.iter().copied().map(Into::into).collect();
     let config = join::config(a.transport, &hosts, &a.stack);
     let config = config.map_err(|f| f.message().to_owned())?;
-    let config = with_loss(config, a).map_err(|e| e.to_string())?;
-    let config = with_order(config, a.order).map_err(|e| e.to_string())?;
+    let config = with_loss(config, a).map_err(|e| format!("cannot configure packet loss: {e}"))?;
+    let config = with_order(config, a.order)
+        .map_err(|e| format!("cannot configure message ordering: {e}"))?;
     Ok(Channel::builder(config).name(name(a.index)))
 }
 
@@ -91,14 +95,14 @@ async fn run_round(
     events: &mut Events,
 ) -> Result<Measurements, String> {
     let before = retransmissions(ch).await;
-    let (cpu, stats) = (machine::own_us(), ch.stats());
+    let (cpu, stats) = (machine::process_cpu_micros(), ch.stats());
     let began = Instant::now();
     let sending = tokio::spawn(send(index < round.senders, round, ch.clone()));
     let slow = if index + 1 == members.len() { round.slow_us } else { 0 };
     let verifier = receive(round, slow, members, ch, events).await?;
     let wall = began.elapsed();
-    sending.await.map_err(|e| e.to_string())??;
-    let cpu = machine::own_us() - cpu;
+    sending.await.map_err(|e| format!("the sender task failed: {e}"))??;
+    let cpu = machine::process_cpu_micros() - cpu;
     let now = ch.stats();
     Ok(Measurements {
         delivered: verifier.delivered,
@@ -140,11 +144,15 @@ async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
             break;
         }
         let message = slab.message(|head| stamp(head, round.number, number));
-        ch.send(Message::multicast(message)).await.map_err(|e| e.to_string())?;
+        ch.send(Message::multicast(message))
+            .await
+            .map_err(|e| format!("cannot send a multicast: {e}"))?;
         number += 1;
     }
     let last = slab.message(|head| stamp_last(head, round.number, number));
-    ch.send(Message::multicast(last)).await.map_err(|e| e.to_string())
+    ch.send(Message::multicast(last))
+        .await
+        .map_err(|e| format!("cannot send the last multicast: {e}"))
 }
 
 /// A buffer from which payloads are split.

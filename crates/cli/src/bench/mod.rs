@@ -76,7 +76,9 @@ pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
         (Peer::Member, _) => member::run(a).await,
         (Peer::Caller, _) => caller::run(a).await,
         (Peer::Pumped, _) => caller::run_pumped(a).await,
-        (Peer::Echo, _) => echo::run(a).map_err(|e| e.to_string()),
+        (Peer::Echo, _) => {
+            echo::run(a).map_err(|e| format!("the echo round-trip benchmark failed: {e}"))
+        }
         (Peer::Invoker, _) => invoker::run(a).await,
         (Peer::Watcher, _) => watcher::run(a).await,
         (Peer::Floor, Transport::Udp) => floor_udp::run(a).await,

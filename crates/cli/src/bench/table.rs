@@ -160,10 +160,11 @@ pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result
 
 /// Runs a workload in a child process, which is killed if the future is dropped.
 async fn measure(load: &Workload) -> Result<Value, String> {
-    let me = std::env::current_exe().map_err(|e| e.to_string())?;
+    let me = std::env::current_exe()
+        .map_err(|e| format!("cannot locate the rgroups executable: {e}"))?;
     let mut command = Command::new(me);
     command.args(["--json", "bench"]).args(&load.args).stdin(Stdio::null()).kill_on_drop(true);
-    let done = command.output().await.map_err(|e| e.to_string())?;
+    let done = command.output().await.map_err(|e| format!("cannot run the workload: {e}"))?;
     let (stdout, stderr) =
         (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
     let last = stdout.lines().last().and_then(|l| serde_json::from_str::<Value>(l).ok());

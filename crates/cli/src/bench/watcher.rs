@@ -11,7 +11,10 @@ use std::time::Instant;
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let builder = builder(a)?;
     let began = Instant::now();
-    let (ch, mut events) = builder.connect(&a.cluster).await.map_err(|e| e.to_string())?;
+    let (ch, mut events) = builder
+        .connect(&a.cluster)
+        .await
+        .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
     send_report(&Report::Joined { took_us: began.elapsed().as_micros() as u64 });
     let mut instructions = instructions();
     loop {

@@ -42,7 +42,9 @@ pub(crate) fn run(a: &DecodeArgs, json: bool) -> Result<u8, Failure> {
         }
         let text = String::from_utf8(bytes).map_err(|e| {
             let at = e.utf8_error().valid_up_to();
-            Failure::usage(format!("standard input: byte {at}: neither a capture file nor hex"))
+            Failure::usage(format!(
+                "cannot decode standard input: byte {at}: neither a capture file nor hex"
+            ))
         })?;
         return decode_hex(unhex(&text)?, a.stream, json);
     }
@@ -100,8 +102,13 @@ fn decode_capture(name: &str, file: impl Read + Send, json: bool) -> Result<u8, 
     let undecodable = report.finish();
     read.map_err(|e| {
         let after = if last.0 > 0 { format!(" (after packet #{})", last.0) } else { String::new() };
-        Failure::run(format!("{}: byte {}: {}{after}", output::escaped(name), e.at, e.why))
-            .hint("decode accepts pcap, pcapng and hex; `-` reads them from standard input")
+        Failure::run(format!(
+            "cannot decode {}: byte {}: {}{after}",
+            output::escaped(name),
+            e.at,
+            e.why
+        ))
+        .hint("decode accepts pcap, pcapng and hex; `-` reads them from standard input")
     })?;
     Ok(if undecodable { PARTIAL } else { 0 })
 }
@@ -176,12 +183,15 @@ fn unhex(text: &str) -> Result<Bytes, Failure> {
     }
     if let Some(at) = digits.iter().position(|d| !d.is_ascii_hexdigit()) {
         return Err(Failure::usage(format!(
-            "{:?} at position {at} is not a hex digit",
+            "cannot decode the input: {:?} at position {at} is not a hex digit",
             digits[at]
         )));
     }
     if digits.len() % 2 == 1 {
-        return Err(Failure::usage(format!("odd number of hex digits ({})", digits.len())));
+        return Err(Failure::usage(format!(
+            "cannot decode the input: odd number of hex digits ({})",
+            digits.len()
+        )));
     }
     let value = |d: char| d.to_digit(16).unwrap_or_default() as u8;
     Ok(digits.chunks(2).map(|d| value(d[0]) << 4 | value(d[1])).collect::<Vec<u8>>().into())

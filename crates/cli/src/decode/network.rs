@@ -169,12 +169,12 @@ fn link(link: i32, data: &[u8]) -> Result<LaxSlicedPacket<'_>, String> {
     const COOKED: i32 = 113;
     const COOKED2: i32 = 276;
     let ether_type = |at: usize, header: usize| {
-        let number = data.get(at..at + 2).ok_or("shorter than its link header")?;
+        let number = data.get(at..at + 2).ok_or("packet is shorter than its link header")?;
         let number = u16::from_be_bytes([number[0], number[1]]);
         Ok(LaxSlicedPacket::from_ether_type(EtherType(number), data.get(header..).unwrap_or(&[])))
     };
     let ip = |at: usize| {
-        let data = data.get(at..).ok_or("shorter than its link header")?;
+        let data = data.get(at..).ok_or("packet is shorter than its link header")?;
         LaxSlicedPacket::from_ip(data).map_err(|e| format!("invalid IP packet: {e}"))
     };
     match link {

@@ -74,7 +74,7 @@ fn seconds(d: Duration) -> String {
 }
 
 fn failed(name: &str, e: &LockError) -> Failure {
-    let f = Failure::run(format!("lock {}: {e}", output::escaped(name))).coded(e.code());
+    let f = Failure::run(format!("cannot use lock {}: {e}", output::escaped(name))).coded(e.code());
     match e.hint() {
         Some(hint) => f.hint(hint),
         None => f,

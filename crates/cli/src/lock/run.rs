@@ -131,7 +131,7 @@ async fn run_locked(
         // The lock was lost while the command was exiting.
         Err(LockError::Lost) => Err(failed(&a.lock, &LockError::Lost).with_exit_code(LOST)),
         Err(e) => {
-            anstream::eprintln!("warning: lock {}: {e}", output::escaped(&a.lock));
+            anstream::eprintln!("warning: cannot release lock {}: {e}", output::escaped(&a.lock));
             Ok(ended.code())
         }
     }

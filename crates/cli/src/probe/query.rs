@@ -48,7 +48,10 @@ impl Query {
                         collect(&socket, timeout, |response| tx.send(response).is_ok());
                     });
                 }
-                Err(e) => last_error = Failure::run(format!("cannot query {group} from {ip}: {e}")),
+                Err(e) => {
+                    last_error =
+                        Failure::run(format!("cannot send the probe to {group} from {ip}: {e}"))
+                }
             }
         }
         drop(tx);

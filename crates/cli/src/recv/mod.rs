@@ -56,7 +56,7 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
     // `receiver` outlives the leave: dropping its `Events` earlier would tell senders that this
     // member never wanted their messages.
     if let Err(e) = ch.close().await {
-        tracing::warn!("{e}");
+        tracing::warn!("did not leave the group cleanly: {e}");
     }
     match outcome {
         Ok(code) | Err(Abort::Blocked(Reason::Signal(code))) => Ok(code),

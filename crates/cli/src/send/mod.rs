@@ -62,7 +62,7 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
                 tracker.message_sent();
                 break;
             }
-            Err(e) => return Err(Failure::run(e.to_string())),
+            Err(e) => return Err(Failure::run(format!("cannot send the message: {e}"))),
         }
     }
     let members = tracker.finish().await?;

@@ -88,7 +88,7 @@ fn generator(shape: &SimShape) -> Result<Generator, Failure> {
         (Feature::States, shape.states),
         (Feature::Locks, shape.locks),
         (Feature::Maps, shape.maps),
-        (Feature::Rows, shape.rows),
+        (Feature::Bursts, shape.bursts),
         (Feature::Names, shape.names),
         (Feature::Flags, shape.flags),
         (Feature::Payloads, shape.payloads),

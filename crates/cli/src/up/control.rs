@@ -83,7 +83,7 @@ pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
     let path = socket_path(&a.control)?;
     let reply = tokio::time::timeout(REPLY_TIMEOUT, exchange(&path, &request)).await;
     let reply = reply.map_err(|_| {
-        Failure::run(format!("control request timed out after {REPLY_TIMEOUT:?}"))
+        Failure::run(format!("timed out after {REPLY_TIMEOUT:?} waiting for `rgroups up` to reply"))
     })??;
     if json {
         output::object("reply", serde_json::json!({"ok": reply.ok, "data": reply.data}));
@@ -99,19 +99,25 @@ pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
 
 async fn exchange(path: &PathBuf, request: &Request) -> Result<Reply, Failure> {
     let stream = UnixStream::connect(path).await.map_err(|e| {
-        Failure::run(format!("cannot connect to control socket {}: {e}", path.display()))
-            .hint("start a cluster in another terminal: rgroups up --nodes 3")
+        Failure::run(format!(
+            "cannot connect to `rgroups up` at control socket {}: {e}",
+            path.display()
+        ))
+        .hint("start a cluster in another terminal: rgroups up --nodes 3")
     })?;
     let (read, mut write) = stream.into_split();
-    let io_failure = |e: std::io::Error| Failure::run(format!("control connection failed: {e}"));
+    let io_failure = |e: std::io::Error| {
+        Failure::run(format!("connection to the `rgroups up` process failed: {e}"))
+    };
     let line = serde_json::to_string(request)
-        .map_err(|e| Failure::run(format!("cannot encode the control request: {e}")))?
+        .map_err(|e| Failure::run(format!("cannot encode the request to `rgroups up`: {e}")))?
         + "\n";
     write.write_all(line.as_bytes()).await.map_err(io_failure)?;
     let mut reply_line = String::new();
     BufReader::new(read).take(1 << 20).read_line(&mut reply_line).await.map_err(io_failure)?;
-    serde_json::from_str(&reply_line)
-        .map_err(|e| Failure::run(format!("cannot parse the control reply: {e}")))
+    serde_json::from_str(&reply_line).map_err(|e| {
+        Failure::run(format!("cannot parse the reply from the running `rgroups up` process: {e}"))
+    })
 }
 
 fn request(action: &UpAction) -> Result<Request, Failure> {

@@ -146,10 +146,11 @@ impl MemberHandle {
         };
         // There is no PID once the process has exited and been reaped.
         let pid = child.id().and_then(|id| Pid::from_raw(id as i32));
-        let pid = pid.ok_or_else(|| Failure::run("cannot signal the member: it has exited"))?;
+        let pid =
+            pid.ok_or_else(|| Failure::run("cannot pause or resume the member: it has exited"))?;
         let signal = if paused { Signal::STOP } else { Signal::CONT };
         kill_process(pid, signal)
-            .map_err(|e| Failure::run(format!("cannot signal the member: {e}")))
+            .map_err(|e| Failure::run(format!("cannot pause or resume the member: {e}")))
     }
 
     /// Kills the member without a graceful leave.

@@ -54,7 +54,7 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
             report = report_rx.recv() => match report {
                 Some(r) => match serde_json::to_string(&r) {
                     Ok(line) => output::line(&line),
-                    Err(e) => return Err(Failure::run(format!("cannot encode a member report: {e}"))),
+                    Err(e) => return Err(Failure::run(format!("cannot encode a status report for `rgroups up`: {e}"))),
                 },
                 None => break,
             },

@@ -284,7 +284,10 @@ fn ambiguous_name_is_rejected_and_address_selects_one() {
         let ended = net.start_words(command, "A", args).end(TIMEOUT);
         assert_eq!(ended.code, Some(1), "{command:?}: {ended:?}");
         error = ended.objects()[0]["error"]["message"].as_str().unwrap().to_owned();
-        assert!(error.starts_with("2 members are named \"worker\""), "{command:?}: {error}");
+        assert!(
+            error.starts_with("ambiguous name: 2 members are named \"worker\""),
+            "{command:?}: {error}"
+        );
     }
     let address = error.rsplit(' ').next().unwrap();
     let sent = net.start("send", "A", &["--to", address, "--", "for you"]).end(TIMEOUT);

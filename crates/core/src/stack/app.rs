@@ -199,7 +199,8 @@ pub enum StateOutcome {
     Left,
     /// The provider refused, for the given reason.
     Refused(Arc<str>),
-    /// The provider's state was older than the messages already delivered here.
+    /// The provider's state was rejected because it lacks multicasts that this member has already
+    /// delivered.
     Behind,
 }
 
@@ -401,7 +402,8 @@ impl OpResult {
     }
 }
 
-/// Running totals of the requests in a driver's queue.
+/// Running totals of the requests in the queue of a driver (the event loop that runs the stack).
+/// `accepted - submitted` requests are still waiting in that queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// Requests that the driver has accepted from the application.
@@ -421,8 +423,9 @@ pub struct SyncOutcome {
     pub failed: Vec<Uuid>,
     /// Members that discarded the message because they have chosen not to receive.
     pub not_receiving: Vec<Uuid>,
-    /// The subset of `acknowledged` for which stability, or an acknowledgement of the reliable
-    /// layer, was accepted instead: JGroups members that did not respond.
+    /// The members of `acknowledged` whose acknowledgement was inferred. These are JGroups members
+    /// that did not respond, but for which the stability protocol or the reliable layer has shown
+    /// that the message arrived.
     pub by_stability: Vec<Uuid>,
     /// The members that are in none of the other lists.
     pub missing: Vec<Uuid>,

@@ -69,8 +69,8 @@ pub enum MembershipEvent {
     Closing,
     /// Down, then up, from GMS: this view is installed. `Group::view` already shows it.
     View(Arc<View>),
-    /// Down, from GMS at the coordinator: this view is about to be multicast. Layers create the
-    /// state that joining members need.
+    /// Down, from GMS at the coordinator: this view is about to be multicast. Layers create their
+    /// per-member state, such as receive windows, for the members that join with it.
     PendingView(Arc<View>),
     /// Down, from GMS: the join is complete, so messages may be delivered.
     BecomeServer,
@@ -86,8 +86,9 @@ pub enum MembershipEvent {
     /// Up, from MERGE3, STABLE and reliable multicast: the given member has a newer view, or sends
     /// although it is not in the installed view.
     NewerView(Uuid),
-    /// Up and down, from GMS: the given member has asked to leave. Travels only up if another
-    /// leaving member reported it.
+    /// Up and down, from GMS: the given member has requested to leave the group voluntarily, and is
+    /// still in the view. If this member learned that from another leaving member, the event
+    /// travels only up.
     Leaves(Uuid),
     /// Down, from flow control: these members have blocked messages by granting no credit for
     /// longer than the configured limit. The coordinator should exclude them.
@@ -142,7 +143,8 @@ pub enum FailureEvent {
 /// Digests, and the purging of stable multicasts.
 #[derive(Clone, Debug)]
 pub enum StabilityEvent {
-    /// Down, from GMS: creates windows for the members of this digest that have none.
+    /// Down, from GMS: creates receive windows for the members of this digest that have none. A
+    /// digest lists, for each sender, the highest sequence numbers delivered and received.
     SetDigest(Digest),
     /// Down, from GMS at a merge: like `SetDigest`, and also advances windows that are behind the
     /// digest.
@@ -152,8 +154,9 @@ pub enum StabilityEvent {
     /// Down, from STABLE: every member has delivered up to `delivered`. `received` is the highest
     /// sequence number that any member has received.
     Stable(Digest),
-    /// Down, from GMS or state transfer: suspends stability until a `ResumeStable` with the same
-    /// reason, or until the timeout.
+    /// Down, from GMS or state transfer: suspends the stability protocol, so that multicasts that a
+    /// member may still need are not purged. It resumes at a `ResumeStable` with the same reason,
+    /// or after the given timeout.
     SuspendStable(Suspension, core::time::Duration),
     /// Down: ends the given suspension of STABLE.
     ResumeStable(Suspension),
@@ -161,7 +164,8 @@ pub enum StabilityEvent {
     /// these members have sent. Their windows keep their position, and request the missing
     /// messages.
     HighestSent(Digest),
-    /// Up, from STABLE in views with JGroups members: same content as `Stable`.
+    /// Up, from STABLE in views with JGroups members: tells the layers above up to which sequence
+    /// numbers every member has delivered. The digest is that of `Stable`, which travels only down.
     StableEverywhere(Digest),
     /// Up, from reliable multicast: the given member requested multicasts that this member has
     /// already purged.
@@ -189,13 +193,14 @@ pub enum FlushEvent {
         agreed: bool,
     },
     /// Down, from GMS: a view was installed and reported to the application. Releases the messages
-    /// that were held for a synchronous view change.
+    /// that were held back while the members agreed on a synchronous view change.
     Thaw,
-    /// Down, from GMS: the next view is due, but cannot replace the frozen view because that is a
-    /// merge view.
+    /// Down, from GMS: a further view change is waiting behind the frozen view (see `Freeze`). A
+    /// view that results from a merge cannot be replaced by a later one, so reliable multicast
+    /// shortens its wait for the agreement instead.
     ViewOvertaken,
-    /// Down, from SEQUENCER: some members deliver a message in the installed view, and others
-    /// delivered it before that view.
+    /// Down, from SEQUENCER: view synchrony was violated. Some members deliver a message in the
+    /// installed view, and others delivered it before that view.
     DeliveredInAnotherView,
     /// Up, from reliable multicast: these members block a synchronous view change.
     ViewBlockedBy(Vec<Uuid>),
@@ -241,8 +246,9 @@ pub enum AckEvent {
         /// The deadline; `None` waits indefinitely.
         until: Option<crate::Time>,
     },
-    /// Up, from the reliable layers: a synchronous send of this member and all earlier messages
-    /// have arrived, although RSVP has no acknowledgement.
+    /// Up, from the reliable layers: their own acknowledgements show that a synchronous send of
+    /// this member and all earlier messages have arrived. RSVP can use this in place of an RSVP
+    /// acknowledgement that it has not received.
     SyncCovered {
         /// The id in the RSVP header.
         id: i16,
@@ -257,10 +263,12 @@ pub enum FlowEvent {
     /// Down, from the admission layer: whether any operation of the local application is pending.
     /// Emitted when that changes.
     CallsPending(bool),
-    /// Down, from the stack: see [`crate::Command::Overrun`].
+    /// Down, from the stack: a socket's receive buffer of this many bytes overflowed and dropped
+    /// datagrams, so flow control temporarily grants less credit. See [`crate::Command::Overrun`].
     Overrun(u64),
-    /// Down, from the admission layer: the layer that holds a message of this operation withdraws
-    /// it and resolves its token, unless it was already admitted.
+    /// Down, from the admission layer: the operation expired or was cancelled. The layer that still
+    /// queues its message removes it and reports the send as refused. A message that flow control
+    /// has already admitted is not affected.
     Withdraw {
         /// The operation.
         op: OpId,
@@ -280,8 +288,9 @@ pub enum FlowEvent {
 /// State transfer.
 #[derive(Clone, Debug)]
 pub enum StateEvent {
-    /// Up, to state transfer: these multicasts do not reach the application, although the digest
-    /// covers them.
+    /// Up, to state transfer: these multicasts are not passed to the application, although the
+    /// digest counts them as delivered. A state that this member provides therefore does not
+    /// contain them.
     Skipped {
         /// The member whose sequence numbers they have.
         of: Uuid,
@@ -298,7 +307,8 @@ pub enum StateEvent {
         /// The author's own sequence number.
         seqno: i64,
     },
-    /// Down, from the admission layer to state transfer: fetches a state.
+    /// Down, from the admission layer to state transfer: requests the application state of another
+    /// member.
     FetchState(FetchState),
     /// Down, from the admission layer to state transfer: the application's response to a request.
     AnswerState(AnswerState),

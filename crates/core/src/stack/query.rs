@@ -55,12 +55,17 @@ impl<T> core::fmt::Debug for Reply<T> {
 }
 
 /// A read-only request to other layers. The nearest layer that can reply does so.
+///
+/// Each variant holds its arguments, followed by the slot for the reply. A name in parentheses at
+/// the end of a sentence is the layer that replies. GMS is the group membership protocol, and
+/// admission is the layer that accepts and queues the application's sends.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Query<'a> {
-    /// The digest of all multicast windows (reliable multicast).
+    /// This member's digest: for each sender, the highest sequence numbers of its multicasts that
+    /// were delivered and received here (reliable multicast).
     Digest(&'a Reply<Digest>),
-    /// The digest entry of one member (reliable multicast).
+    /// Like [`Query::Digest`], for the given sender only (reliable multicast).
     DigestOf(Uuid, &'a Reply<Digest>),
     /// Whether a message can be admitted now, and which members limit it (flow control).
     SendCapacity {
@@ -73,7 +78,8 @@ pub enum Query<'a> {
         /// Receives the capacity.
         reply: &'a Reply<SendCapacity>,
     },
-    /// The credit accounts of one pool (flow control).
+    /// The credit account with each peer, in either the multicast or the unicast pool (flow
+    /// control).
     Credits(Pool, &'a Reply<Vec<CreditAccount>>),
     /// The receive and retransmission windows (reliable layers).
     Windows(&'a Reply<Vec<WindowGauge>>),
@@ -84,49 +90,75 @@ pub enum Query<'a> {
     MergeImminent(Time, &'a Reply<bool>),
     /// The current suspicions (failure detection).
     Suspects(&'a Reply<Vec<Suspicion>>),
-    /// Whether the member has asked to leave (GMS).
+    /// Whether the given member has requested to leave the group voluntarily (GMS). Failure
+    /// detection skips such members when it determines which member must act on a suspicion.
     Leaves(Uuid, &'a Reply<bool>),
-    /// Whether a view that is accepted but not yet installed removes the member (GMS).
+    /// Whether the given member is in the installed view, but not in the next view, which is
+    /// accepted and waits to be installed (GMS).
     Removed(Uuid, &'a Reply<bool>),
-    /// Whether the member joins with the view that is about to be installed (GMS).
+    /// Whether the given member is not in the installed view, but is in the next view, which is
+    /// accepted and waits to be installed (GMS). Always `false` if the next view results from a
+    /// merge.
     Joins(Uuid, &'a Reply<bool>),
     /// The progress of the stability protocol (STABLE).
     Stability(&'a Reply<StabilityGauge>),
     /// The fragment size in bytes, which is the credit that a large message needs to start
     /// (fragmentation).
     FragmentSize(&'a Reply<u64>),
-    /// Bytes of the member's incomplete messages (fragmentation).
+    /// The number of bytes buffered for fragmented messages of the given sender that are not
+    /// completely received yet (fragmentation).
     Reassembling(Uuid, &'a Reply<u64>),
-    /// The number of pending synchronous sends (RSVP).
+    /// The number of this member's synchronous sends that still wait for acknowledgements (RSVP).
+    /// Admission uses it to limit the number of such sends. No reply means that the stack has no
+    /// RSVP layer.
     Syncs(&'a Reply<u64>),
-    /// How many more bytes of unicasts from a non-member can be held until a view includes it.
-    /// Asked from below, before the unicasts are acknowledged (GMS).
+    /// How many more bytes of unicasts can be buffered for a sender that is not in the view (GMS).
+    ///
+    /// GMS holds such unicasts until a view includes their sender, up to a limit per sender and a
+    /// total limit. Reliable unicast asks before it acknowledges them, because an acknowledged
+    /// message is not retransmitted if GMS has to drop it.
     HoldCapacity {
         /// The sender.
         from: Uuid,
-        /// Bytes from this sender that will arrive without a retransmission request.
+        /// The bytes from this sender that reliable unicast has buffered and will pass up later,
+        /// including a fixed overhead per message. They count against the limit per sender.
         coming: u64,
-        /// The same figure for all non-members together.
+        /// The sum of `coming` over all senders that are not in the view. It counts against the
+        /// total limit.
         coming_in_all: u64,
         /// Receives the capacity in bytes.
         reply: &'a Reply<u64>,
     },
     /// Bytes that this member may multicast before its send window is full (reliable multicast).
     SendWindowCapacity(&'a Reply<u64>),
-    /// Accepted messages that are still queued. A layer replies only if it has such messages.
+    /// The messages that were accepted for sending but still wait in a queue, for example for
+    /// credit, and the members that block them. A layer replies only if it has such messages.
     Unsent(&'a Reply<Outstanding>),
-    /// Whether a matching application message is queued without a sequence number. A layer replies
-    /// only if it has such a message.
+    /// Whether an application message that matches the filter is still queued, and so has no
+    /// sequence number yet. Synchronous sends and flushes wait for such messages in order not to
+    /// overtake them. A layer replies only if it has a match.
     Queued(Filter, &'a Reply<()>),
-    /// The serial number of the next application message, and the driver's backlog (admission).
+    /// How far the application's sends have progressed into the stack (admission). A flush uses
+    /// this to wait for all sends that preceded it.
+    ///
+    /// Admission numbers the application's messages consecutively, and the first value is the
+    /// number that the next one will get ([`Message::serial`](crate::Message::serial)). The second
+    /// value counts the requests that the driver (the event loop that runs the stack) has accepted
+    /// from the application, and those that it has passed to the stack. The difference is still in
+    /// the driver's queue.
     Submissions(&'a Reply<(u64, Backlog)>),
-    /// The missing responses to [`AckEvent::Confirm`](super::event::AckEvent::Confirm). A layer
-    /// replies only if it is still waiting for responses (reliable layers).
+    /// The confirmations that are still missing after
+    /// [`AckEvent::Confirm`](super::event::AckEvent::Confirm), with which a leaving member asks the
+    /// others whether its messages have arrived. A layer replies only if it is still waiting
+    /// (reliable layers).
     Unconfirmed(&'a Reply<Outstanding>),
-    /// Whether messages to the destination are held above flow control. Admission replies only if
-    /// they are, or if the channel is closed.
+    /// Whether a new message to the destination (`None` for a multicast) would be stopped at the
+    /// admission layer, before it reaches flow control. Admission replies only if so: earlier
+    /// messages to the destination are queued, the multicast send window is full, or the channel is
+    /// closed.
     HeldByAdmission(Option<Uuid>, &'a Reply<()>),
-    /// The limit on queued messages. Admission replies only if the limit is reached.
+    /// Whether the admission layer's queue of waiting messages is full. Admission replies only if
+    /// it is, with the maximum number of messages.
     QueueFull(&'a Reply<u64>),
     /// The size in bytes up to which packets are filled (transport).
     PacketSize(&'a Reply<u64>),
@@ -134,8 +166,14 @@ pub enum Query<'a> {
     MaxPayload(&'a Reply<u64>),
     /// The member that orders multicasts; `None` before the first view (total order).
     Sequencer(&'a Reply<Option<Uuid>>),
-    /// Whether a multicast was sent before the view that removed a member was announced, or in a
-    /// skipped view that contained the member (GMS).
+    /// Whether a multicast may have been sent while `of`, which is not in the view, was still a
+    /// member (GMS). SEQUENCER asks when it discards a message of `of`, because other members may
+    /// then have delivered it.
+    ///
+    /// This is the case if this member installed the view without `of` ahead of multicasts that
+    /// were sent before that view's announcement. It is also the case if the next view id is more
+    /// than one above the installed one: `of` may have joined and left in the views between them,
+    /// which this member never installs.
     PrecedesRemoval {
         /// The removed member.
         of: Uuid,
@@ -148,19 +186,23 @@ pub enum Query<'a> {
     },
     /// The sender and first sequence number of each partly received multicast (fragmentation).
     PartlyReceived(&'a Reply<BTreeSet<(Uuid, i64)>>),
-    /// Whether a multicast was delivered that the digest does not cover yet (reliable multicast).
+    /// Whether a multicast was delivered out of order, ahead of an earlier one of its sender
+    /// (reliable multicast, total order). The digest cannot express this, so state transfer
+    /// postpones taking a snapshot.
     DeliveredAhead(&'a Reply<bool>),
     /// Recently departed members with their last delivered sequence numbers, latest first
     /// (reliable multicast).
     FormerMembers(&'a Reply<Vec<(Uuid, i64)>>),
-    /// The last sequence number that a member of another subgroup used before the installed merged
-    /// view. Without view synchrony it is a lower bound (reliable multicast).
+    /// The last sequence number that the given member used for a multicast before the installed
+    /// view merged its partition with this member's (reliable multicast). Without view synchrony it
+    /// is a lower bound.
     MergeBoundary(Uuid, &'a Reply<i64>),
     /// The maximum size of a state in bytes (state transfer).
     StateLimit(&'a Reply<u64>),
     /// How members are discovered, for log messages: for example "by multicast" (discovery).
     DiscoveryMethod(&'a Reply<String>),
-    /// `flush_timeout` and `max_close_time` (BARRIER).
+    /// The `flush_timeout` and `max_close_time` attributes, in this order (BARRIER). State transfer
+    /// uses them as its time limits.
     Barrier(&'a Reply<(Duration, Duration)>),
     /// The highest sequence number up to which a sender's messages were delivered upwards
     /// (reliable layers).
@@ -172,17 +214,22 @@ pub enum Query<'a> {
         /// Receives the sequence number.
         reply: &'a Reply<i64>,
     },
-    /// Whether messages after this position may have been skipped (reliable layers).
+    /// Whether messages that followed this position may never be delivered here (reliable layers).
+    /// This happens if the multicast window was restarted at or beyond the position, or the unicast
+    /// connection was replaced. Fragmentation then discards the incomplete message.
     InterruptedAfter(StreamPosition, &'a Reply<bool>),
-    /// Whether messages of the sender are held until another view is installed (GMS, total order).
+    /// Whether received messages of the given sender are buffered, and will not be delivered until
+    /// another view is installed (GMS, total order).
     HeldForView(Uuid, &'a Reply<bool>),
     /// Whether all multicasts are blocked for a synchronous view change (reliable multicast).
     MulticastsBlocked(&'a Reply<bool>),
-    /// How long a send may wait for credit. Flow control replies only if such sends are to fail.
+    /// How long a send in the given pool may wait for credit before it fails. Flow control replies
+    /// only if it is configured to fail sends that a slow member blocks.
     SendTimeout(Pool, &'a Reply<Duration>),
     /// The level and timeout that apply to a message flagged `RSVP` (RSVP).
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
-    /// The members for which the agreement on the primary view waits (PRIMARY).
+    /// The members for which this member is waiting before its view can be agreed to be primary,
+    /// that is, the one partition that may continue to operate (PRIMARY).
     PrimaryAwaits(&'a Reply<Vec<Uuid>>),
     /// Members of earlier primary views, or attempted ones, that have announced that they are
     /// leaving and no longer count as voters (PRIMARY).
@@ -208,7 +255,8 @@ pub enum StreamPosition {
     },
 }
 
-/// Unfinished work that a leave waits for.
+/// Messages that are not sent yet, or confirmations that are not received yet. A member waits for
+/// both before it leaves the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outstanding {
     /// The number of messages or responses. It keeps changing while there is progress.
@@ -218,6 +266,10 @@ pub struct Outstanding {
 }
 
 /// The progress of the stability protocol.
+///
+/// A multicast is stable once every member has delivered it, and can then be purged from the
+/// retransmission buffers. In each round, the members report to the coordinator what they have
+/// delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StabilityGauge {
     /// At the coordinator: the members that have not reported in the current round.
@@ -227,27 +279,30 @@ pub struct StabilityGauge {
     /// The multicast payload bytes delivered since the last stability event. Each message counts as
     /// at least 128 bytes.
     pub bytes: u64,
-    /// The received multicast that has been unstable for the longest time.
+    /// Of the received multicasts that are not stable yet, the one that arrived first; `None` if
+    /// there is none.
     pub oldest: Option<Unstable>,
 }
 
-/// A multicast that is not stable.
+/// A multicast that is not yet known to have been delivered by every member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unstable {
     /// The sender.
     pub sender: Uuid,
-    /// The sequence number.
+    /// The sequence number of the multicast, which is the lowest of this sender that is not stable.
     pub oldest: i64,
-    /// A lower bound on its arrival time, accurate to the interval between two reports.
+    /// The earliest time at which the multicast may have arrived. Arrival times are recorded only
+    /// once between two of this member's stability reports, so it may have arrived up to that
+    /// interval later.
     pub since: crate::Time,
 }
 
-/// The unstable messages of one sender, and their cause.
+/// A sender whose multicasts cannot become stable yet, and the member that delays them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldBack {
     /// The sender.
     pub sender: Uuid,
-    /// The lowest unstable sequence number.
+    /// The sequence number of the sender's first multicast that not every member has delivered.
     pub oldest: i64,
     /// The member that has not delivered that message.
     pub by: Uuid,
@@ -278,14 +333,16 @@ pub struct CreditAccount {
     pub peer: Uuid,
     /// The unused credit that the peer has granted to this member.
     pub balance: u64,
-    /// `balance` minus the cost of the messages at the heads of the blocked queues. May be
-    /// negative.
+    /// The balance for display in diagnostics: `balance` minus the cost of the first message in
+    /// each blocked queue. A negative value is the credit that the peer must still grant before
+    /// those messages can be sent.
     pub shown: i64,
-    /// The cost of all messages that wait for this peer.
+    /// The credit needed to send all messages that are queued for this peer.
     pub waiting: u64,
-    /// Bytes received from the peer and not yet consumed.
+    /// Bytes received from the peer that the local application has not consumed yet.
     pub unconsumed: u64,
-    /// Bytes consumed and not yet granted back.
+    /// Bytes from the peer that the local application has consumed, but for which this member has
+    /// not returned credit yet.
     pub ungranted: u64,
     /// The maximum credit.
     pub max: u64,
@@ -293,7 +350,8 @@ pub struct CreditAccount {
     pub charged: u64,
 }
 
-/// The state of one window.
+/// A snapshot of one window: the buffer in which a reliable layer keeps the messages of one stream
+/// for ordering and retransmission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowGauge {
     /// The sender, for a receive window; the destination, for a unicast send window. This member's
@@ -301,7 +359,8 @@ pub struct WindowGauge {
     pub peer: Uuid,
     /// The kind of window.
     pub kind: WindowKind,
-    /// The highest purged sequence number.
+    /// The highest sequence number whose message is no longer needed and was removed from the
+    /// window.
     pub low: i64,
     /// The sequence number up to which all messages are delivered or, in a send window,
     /// acknowledged.

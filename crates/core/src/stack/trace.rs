@@ -105,7 +105,7 @@ pub enum Trace {
     Vouched {
         /// The suspect.
         member: Uuid,
-        /// The member that received the response.
+        /// The member that received the suspect's response and reported it to this member.
         by: Uuid,
     },
     /// A suspicion was withdrawn.
@@ -125,7 +125,8 @@ pub enum Trace {
         /// The number of the attempt, starting at 1.
         attempt: u32,
     },
-    /// A message that is not exempt from flow control passed it on the way down.
+    /// Flow control charged credit for an outgoing message and passed it down. Not emitted for
+    /// messages that are exempt from flow control.
     Admitted(Admitted),
     /// Flow control counted a received message in its sender's account.
     Counted {

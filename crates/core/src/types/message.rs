@@ -22,8 +22,9 @@ pub struct Message {
     pub receipt: Receipt,
     /// Going down, from the admission layer to RSVP: the request for acknowledgements.
     pub sync: Option<Box<SyncRequest>>,
-    /// Down: the position among the application's sends, see [`crate::stack::queued`]. Fragments and
-    /// clones share it; 0 for messages of protocols.
+    /// Going down: the number that the admission layer gives to each application message, counting
+    /// up in send order. It identifies earlier messages that are still queued; see
+    /// [`crate::stack::queued`]. Fragments and clones share it; 0 for messages of protocols.
     pub serial: u64,
     /// Going up: the position in total order.
     pub ordered: Option<Box<Ordered>>,

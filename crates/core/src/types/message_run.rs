@@ -58,13 +58,16 @@ pub enum Order {
 pub struct Account {
     /// The pool of the account.
     pub pool: Pool,
-    /// The incarnation of the account.
+    /// The incarnation of the account, which distinguishes it from earlier accounts with the same
+    /// sender. Messages counted in an earlier incarnation return no credit.
     pub epoch: u32,
-    /// The minimum cost of a message, in bytes.
+    /// The minimum cost of a message, in bytes. A shorter payload is charged this amount of credit.
     pub floor: u64,
-    /// Bytes that were counted with each payload and are no longer part of it.
+    /// The bytes per message that flow control counted, but that a layer has since removed by
+    /// unwrapping the payload. Credit is returned for them too.
     pub wrapping: u32,
-    /// The id of the RSVP counter that tracks the messages; 0 if there is none.
+    /// The id of the counter with which RSVP tracks these messages until they are consumed, so that
+    /// it can acknowledge synchronous sends that follow them; 0 if there is none.
     pub place: u32,
 }
 

@@ -39,7 +39,8 @@ pub enum Inclusion {
 struct Stream {
     /// The highest sequence number that the state contains.
     highest: i64,
-    /// Sorted and disjoint. They may lie above `highest`.
+    /// The ranges of sequence numbers that the state does not contain, sorted and disjoint. They
+    /// may lie above `highest`.
     gaps: Vec<Gap>,
     /// The number of consecutive views without the sender.
     absent: u32,

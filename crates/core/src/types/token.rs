@@ -68,7 +68,7 @@ pub(crate) enum Owner {
 /// The kind of flow-control account in which a received message was counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pool {
-    /// Not counted.
+    /// The message is exempt from flow control, so no credit is charged or returned for it.
     #[default]
     Exempt,
     /// Multicast flow control (MFC).
@@ -113,7 +113,8 @@ pub struct Receipt {
     pub bytes: u32,
     /// A synchronous send to acknowledge.
     pub rsvp: Option<RsvpTag>,
-    /// The id of the RSVP counter that tracks the message until it is consumed; 0 if there is none.
+    /// The id of the counter with which RSVP tracks the message until it is consumed, so that it
+    /// can acknowledge synchronous sends that follow it; 0 if there is none.
     pub place: u32,
     /// The number that fragmentation gave the message, if it was reassembled. Fragmentation waits
     /// for the consumption of such messages.
@@ -143,7 +144,8 @@ pub struct Consumed {
     pub from: Uuid,
     /// The pool of the account.
     pub pool: Pool,
-    /// The incarnation of the account.
+    /// The incarnation of the sender's credit account when the messages were received. If the
+    /// account has been replaced since, no credit is returned.
     pub epoch: u32,
     /// Bytes consumed.
     pub bytes: u64,
@@ -151,7 +153,8 @@ pub struct Consumed {
     pub messages: u32,
     /// A synchronous send to acknowledge.
     pub rsvp: Option<RsvpTag>,
-    /// The id of the RSVP counter that tracks the messages; 0 if there is none.
+    /// The id of the counter with which RSVP tracks the unconsumed messages, copied from
+    /// [`Receipt::place`]; 0 if there is none.
     pub place: u32,
     /// Reported to the synchronous sends and flushes that cover these messages.
     pub disposition: Disposition,

@@ -147,7 +147,7 @@ impl ChannelBuilder {
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
         let driver = self.driver;
         let (member, owner, joined) = self.prepare(cluster)?;
-        driver.spawn(member).map_err(ConnectError::System)?;
+        driver.spawn(member).map_err(|e| ConnectError::system("start the I/O driver", &e))?;
         // Dropping this future drops the last handles, which makes the member leave.
         let events = Events::new(Arc::clone(&owner));
         match joined.await {
@@ -209,10 +209,10 @@ impl ChannelBuilder {
         let driver = self.driver;
         let (member, owner, joined) = self.prepare(cluster)?;
         let channel = Channel::new(Arc::clone(&owner));
-        prepare(&channel).map_err(ConnectError::System)?;
+        prepare(&channel).map_err(|e| ConnectError::system("start the channel's service", &e))?;
         // Request the state before the first view, so that no message is delivered ahead of it.
         let reader = StateReader::request(&owner.shared, None, timeout)?;
-        driver.spawn(member).map_err(ConnectError::System)?;
+        driver.spawn(member).map_err(|e| ConnectError::system("start the I/O driver", &e))?;
         let events = Events::new(owner);
         match joined.await {
             Ok(Ok(())) => Ok((channel, events, reader)),
@@ -236,7 +236,8 @@ impl ChannelBuilder {
         receiver: R,
     ) -> Result<Channel, ConnectError> {
         let (channel, events) = self.connect(cluster).await?;
-        receiver::spawn(events, receiver).map_err(ConnectError::System)?;
+        receiver::spawn(events, receiver)
+            .map_err(|e| ConnectError::system("start the receiver thread", &e))?;
         Ok(channel)
     }
 
@@ -267,15 +268,19 @@ impl ChannelBuilder {
         self.config.check()?;
         let (local, seed) = fresh_identity(self.config.plan().capabilities())?;
         let name: Arc<str> = self.name.unwrap_or_else(|| default_name(local)).into();
-        let net = Net::bind(&self.config.net_plan(CONNECT_TIMEOUT)?)
-            .map_err(|f| ConnectError::Bind { what: f.socket, source: f.source })?;
+        let net =
+            Net::bind(&self.config.net_plan(CONNECT_TIMEOUT)?).map_err(|f| match f.socket {
+                Some(what) => ConnectError::Bind { what, source: f.source },
+                None => ConnectError::System(f.source),
+            })?;
         let physical = net.bound().transport;
         let transfer_mode = TransferMode::of(&self.config, physical.ip())?;
         let env =
             NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
         let node = Node::new(self.config.plan(), env)
             .map_err(|problems| crate::config::problems(&problems))?;
-        let waker = net.waker().map_err(ConnectError::System)?;
+        let waker =
+            net.waker().map_err(|e| ConnectError::system("create the I/O poller's waker", &e))?;
         let shared = Arc::new(Shared {
             discovery_targets: self.config.discovery_targets(net.bound().transport.ip()),
             local: Address(local),
@@ -307,8 +312,8 @@ impl ChannelBuilder {
             // Diagnostics are optional, so a failure does not prevent the join.
             Err(e) => log!(warn, shared, code = "RG0203"; "failed to start diagnostics: {e}"),
         }
-        let providers =
-            Providers::start(self.config.plan(), &waker).map_err(ConnectError::System)?;
+        let providers = Providers::start(self.config.plan(), &waker)
+            .map_err(|e| ConnectError::system("start the discovery thread", &e))?;
         let budget = Budget::new(self.memory_budget);
         let shared_with = Arc::clone(&shared);
         let member = Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
@@ -334,7 +339,8 @@ fn consumed_report_threshold(plan: &StackPlan) -> u64 {
 fn fresh_identity(capabilities: u32) -> Result<(Uuid, u64), ConnectError> {
     let mut words = [[0u8; 8]; 3];
     for w in &mut words {
-        getrandom::fill(w).map_err(|e| ConnectError::System(std::io::Error::other(e)))?;
+        getrandom::fill(w)
+            .map_err(|e| ConnectError::system("get random bytes", &std::io::Error::other(e)))?;
     }
     let [msb, lsb, seed] = words.map(u64::from_ne_bytes);
     Ok((capabilities::tagged(msb, lsb, capabilities), seed))

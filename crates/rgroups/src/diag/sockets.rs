@@ -200,7 +200,8 @@ impl Group {
             };
         }
         if joined == 0 {
-            return Err(io::Error::other(format!("failed to join {group} on any interface")));
+            let why = format!("failed to join multicast group {group} on any interface");
+            return Err(io::Error::other(why));
         }
         let any: IpAddr = match group.ip() {
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

@@ -223,7 +223,10 @@ pub(crate) fn primary_status(
         }
         core::PrimaryStatus::No => {
             let code = "RG0306";
-            log!(warn, shared, code = code, view = view; "the view is not primary");
+            log!(warn, shared, code = code, view = view;
+                "the view is not primary: this member is outside the partition that the PRIMARY \
+                 policy allows to continue"
+            );
         }
         core::PrimaryStatus::Unknown => {
             log!(info, shared, view = view; "the primary status of the view is unknown");
@@ -253,8 +256,8 @@ pub(crate) fn may_have_no_rsvp(shared: &Shared, other: Address) {
     let name = shared.label(other);
     log!(warn, shared, code = "RG0432";
         "a synchronous send is waiting for JGroups member {name}, which has not acknowledged any \
-         message yet. If its stack has no RSVP, OnReceive and OnContiguous acknowledgements are \
-         inferred from STABLE, which takes up to STABLE.desired_avg_gossip, and OnDeliver \
-         acknowledgements never arrive"
+         message yet. If its stack has no RSVP, receipt (SyncLevel::OnReceive or OnContiguous) is \
+         inferred from STABLE, which takes up to STABLE.desired_avg_gossip, and delivery \
+         (SyncLevel::OnDeliver) is never acknowledged"
     );
 }

@@ -85,7 +85,9 @@ impl Port {
             Arc::new(Mailbox { queue: Mutex::default(), filled: AtomicBool::new(false), waker });
         let mut ports = hub.ports.write().unwrap_or_else(PoisonError::into_inner);
         let number = (1..=u16::MAX).find(|n| !ports.contains_key(n));
-        let number = number.ok_or_else(|| io::Error::from(ErrorKind::AddrInUse))?;
+        let number = number.ok_or_else(|| {
+            io::Error::new(ErrorKind::AddrInUse, "the limit of 65535 members is reached")
+        })?;
         ports.insert(number, Arc::clone(&mailbox));
         drop(ports);
         drop(hubs);

@@ -121,17 +121,23 @@ pub(crate) struct NetPlan {
     pub(crate) connect_timeout: Duration,
 }
 
-/// A failure to create or bind a socket.
+/// A failure to bind a socket, or to set up another network resource such as the poller.
 #[derive(Debug)]
 pub(crate) struct BindFailure {
     /// A description of the socket, for the error message.
-    pub(crate) socket: String,
+    /// `None` if the failed operation was not a bind; `source` then names the operation.
+    pub(crate) socket: Option<String>,
     pub(crate) source: io::Error,
 }
 
 impl BindFailure {
     pub(crate) fn new(socket: impl Into<String>, source: io::Error) -> Self {
-        Self { socket: socket.into(), source }
+        Self { socket: Some(socket.into()), source }
+    }
+
+    /// Creates the failure of an `operation` that does not depend on the bind address.
+    pub(crate) fn system(operation: &str, source: io::Error) -> Self {
+        Self { socket: None, source: crate::types::error::failed_to(operation, &source) }
     }
 }
 
@@ -139,10 +145,10 @@ impl Net {
     /// Binds all sockets of `plan`. On error, no socket stays open.
     pub(crate) fn bind(plan: &NetPlan) -> Result<Net, BindFailure> {
         let NetPlan { endpoint, listeners, mping, connect_timeout } = plan;
-        let poll = Poll::new().map_err(|e| BindFailure::new("poll", e))?;
+        let poll = Poll::new().map_err(|e| BindFailure::system("create the I/O poller", e))?;
         let registry = poll.registry();
-        let mut streams =
-            Streams::new(registry, *connect_timeout).map_err(|e| BindFailure::new("poll", e))?;
+        let mut streams = Streams::new(registry, *connect_timeout)
+            .map_err(|e| BindFailure::system("duplicate the I/O poller's handle", e))?;
         let (datagrams, transport, local_ip) = match endpoint {
             TransportPlan::Udp(plan) => {
                 let (udp, at) = udp::Udp::bind(plan, registry, |at| {
@@ -157,9 +163,11 @@ impl Net {
                 (Datagrams::None, plan.external.announced(at), plan.local_ip)
             }
             TransportPlan::Hub(name) => {
-                let waker = Waker::new(registry, WAKER).map_err(|e| BindFailure::new("poll", e))?;
-                let port = hub::Port::open(name, Arc::new(waker))
-                    .map_err(|e| BindFailure::new(format!("a port in hub {name:?}"), e))?;
+                let waker = Waker::new(registry, WAKER)
+                    .map_err(|e| BindFailure::system("create the I/O poller's waker", e))?;
+                let port = hub::Port::open(name, Arc::new(waker)).map_err(|e| {
+                    BindFailure::system(&format!("attach to the in-process network {name:?}"), e)
+                })?;
                 let at = port.address();
                 (Datagrams::Hub(port), at, LocalIp::from(at.ip()))
             }

@@ -47,7 +47,7 @@ impl MpingSocket {
         let mut receiver = UdpSocket::from_std(receiver.into());
         registry
             .register(&mut receiver, MPING, Interest::READABLE)
-            .map_err(|e| BindFailure::new("poll", e))?;
+            .map_err(|e| BindFailure::system("register the MPING socket for polling", e))?;
         Ok(MpingSocket {
             sender: UdpSocket::from_std(sender.into()),
             local: without_scope(local),

@@ -323,7 +323,7 @@ fn bind_skips_ports_in_use() {
         Net::bind(&plan(TransportPlan::Tcp(listen), None))
     };
     let e = at(0).expect_err("the port is taken");
-    assert!(e.socket.contains(&port.to_string()));
+    assert!(e.socket.as_ref().is_some_and(|s| s.contains(&port.to_string())));
     let second = at(10).expect("a free port in the range");
     assert!(second.bound().transport.port() > port);
 }

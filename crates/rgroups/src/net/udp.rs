@@ -101,7 +101,7 @@ impl Udp {
             let mut socket = UdpSocket::from_std(socket.into());
             registry
                 .register(&mut socket, token, Interest::READABLE)
-                .map_err(|e| BindFailure::new("poll", e))?;
+                .map_err(|e| BindFailure::system("register a UDP socket for polling", e))?;
             Ok(SocketState { gso: mmsg::offload(&socket), socket, readable: true, overflowed: 0 })
         };
         let unicast = register(socket, UDP_UNICAST)?;

@@ -54,7 +54,7 @@ pub enum CounterError {
     #[error("the channel is closed")]
     Closed,
     /// This member's view is not primary. The operation had no effect.
-    #[error("counter operation was refused: the view is not primary")]
+    #[error("counter operation was refused: this member is not in the primary partition")]
     NotPrimary,
     /// No response arrived in time. If the request was sent, it may still be applied.
     #[error("counter operation timed out{}", match asked {

@@ -124,7 +124,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0202",
         None,
-        "failed to allocate an OS resource, such as a thread or random bytes",
+        "a member failed to start because a thread, I/O poller or random seed was unavailable",
         "check the resource limits of the process",
     ),
     code(
@@ -149,7 +149,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0306",
         None,
-        "the view is not primary",
+        "this member is not in the primary partition (the side of a split that may continue)",
         "the other members continue; wait for a merge (see docs/guide/partitions.md)",
     ),
     code(
@@ -232,7 +232,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0418",
         None,
-        "a send was refused because the view is not primary",
+        "a send was refused because this member is not in the primary partition",
         "wait for Event::Primary; PRIMARY.minority sets the policy",
     ),
     code(
@@ -252,7 +252,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0421",
         None,
-        "the wire format cannot represent the payload",
+        "a message was not sent because its payload has no encoding in the JGroups wire format",
         "send the payload as bytes",
     ),
     code("RG0431", None, "acknowledgements require RSVP", "add RSVP to the stack"),
@@ -260,7 +260,8 @@ pub const ALL: &[Code] = &[
         "RG0432",
         None,
         "a synchronous send is waiting for a JGroups member that may have no RSVP",
-        "add RSVP to its stack, or wait at level OnContiguous for longer than STABLE's interval",
+        "add RSVP to the JGroups member's stack, or wait only for receipt \
+         (SyncLevel::OnContiguous) with a timeout above STABLE.desired_avg_gossip",
     ),
     code(
         "RG0433",
@@ -431,7 +432,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0813",
         None,
-        "the target did not execute an RPC that is missing from its fetched state",
+        "the target did not execute an RPC because its state transfer skipped the request",
         "repeat the RPC for that member",
     ),
     code(

@@ -119,7 +119,7 @@ pub enum ConnectError {
         source: io::Error,
     },
     /// An OS resource, such as a thread or random bytes, was unavailable.
-    #[error("failed to allocate an OS resource: {0}")]
+    #[error("cannot start the member: {0}")]
     System(#[source] io::Error),
     /// The cluster name is empty or longer than 32,767 bytes. Contains its length in bytes.
     #[error("invalid cluster name: its length is {0} bytes, expected 1 to 32767")]
@@ -183,6 +183,18 @@ impl Diagnose for ConnectError {
     }
 }
 
+impl ConnectError {
+    /// Creates a [`ConnectError::System`] that names the failed `operation`.
+    pub(crate) fn system(operation: &str, source: &io::Error) -> Self {
+        ConnectError::System(failed_to(operation, source))
+    }
+}
+
+/// Returns an error of the same kind as `source` whose message names the failed `operation`.
+pub(crate) fn failed_to(operation: &str, source: &io::Error) -> io::Error {
+    io::Error::new(source.kind(), format!("failed to {operation}: {source}"))
+}
+
 /// Lists the host's addresses and suggests one to bind to.
 fn own_addresses(all: &[NetInterface]) -> String {
     let list: Vec<String> = all.iter().map(|i| format!("{} {}", i.name, i.ip)).collect();
@@ -241,7 +253,7 @@ pub enum SendError {
     },
     /// This member's view is not the primary one, and PRIMARY is configured with
     /// `minority="refuse"`.
-    #[error("message was not sent: the view is not primary")]
+    #[error("message was not sent: this member is not in the primary partition")]
     NotPrimary,
     /// The send waited `slow_member_timeout` for credit, and flow control is configured with
     /// `slow_member="fail"`. No part of the message was sent.

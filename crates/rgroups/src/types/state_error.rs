@@ -47,7 +47,7 @@ pub enum StateError {
     #[error("failed to fetch the state: {0} is not in the view")]
     NotMember(Address),
     /// This member is already fetching a state.
-    #[error("this member is already fetching a state")]
+    #[error("failed to fetch the state: this member is already fetching a state")]
     Busy,
     /// The stack has no state transfer protocol.
     #[error("state transfer requires STATE, STATE_SOCK or STATE_TRANSFER in the stack")]

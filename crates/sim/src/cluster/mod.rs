@@ -69,7 +69,7 @@ pub struct Settings {
     /// Whether multicasts that have credit are admitted immediately and enter the stack as message
     /// runs (consecutive multicasts processed as a unit), as in a channel. Otherwise the stack
     /// completes each send individually.
-    pub rows: bool,
+    pub bursts: bool,
     /// The default link between hosts.
     pub link: Link,
     /// The properties of the simulated kernels.
@@ -101,7 +101,7 @@ impl Settings {
             seed,
             plan,
             map: false,
-            rows: false,
+            bursts: false,
             link: Link::lan(),
             kernel: Kernel::default(),
             turn_delay: Duration::from_micros(20),

@@ -30,7 +30,7 @@ enum ProcessEnd {
 
 impl Cluster {
     pub(super) fn turn(&mut self, incarnation: Incarnation) {
-        let (now, rows) = (self.now, self.settings.rows);
+        let (now, bursts) = (self.now, self.settings.bursts);
         let Some(member) = self.member_of(incarnation) else { return };
         let local = member.drift.local(now);
         let Some(process) = member.process.as_mut() else { return };
@@ -44,7 +44,7 @@ impl Cluster {
         let mut commands = std::mem::take(&mut process.commands);
         let consumed = std::mem::take(&mut process.consumed);
         let inputs = process.take_inputs();
-        if rows {
+        if bursts {
             for op in process.admission.admit(&process.node, &mut commands) {
                 self.record(Some(incarnation), EventKind::Resolved(message_of(op), OpResult::Sent));
             }

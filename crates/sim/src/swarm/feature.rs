@@ -1,38 +1,44 @@
-//! The optional features of a run.
+//! The optional features of a randomized simulation run. Each adds a protocol, a workload or a kind
+//! of fault, and is enabled by the `rgroups sim` option of the same name.
 
 use super::Task;
 use std::str::FromStr;
 
-/// One on/off field of a [`Task`].
+/// An optional feature of a simulation run. Each variant corresponds to the boolean field of the
+/// same name in [`Task`], the description of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feature {
-    /// [`Task::sends`].
+    /// Synchronous sends, which wait for acknowledgements from the receivers. Also adds flushes,
+    /// application failures and unusual flow control settings.
     Sends,
-    /// [`Task::primary`].
+    /// The PRIMARY protocol, which decides which side of a network partition is the primary one.
     Primary,
-    /// [`Task::vsync`].
+    /// View synchrony: members that install the same next view deliver the same multicasts before
+    /// it.
     Vsync,
-    /// [`Task::order`].
+    /// Total order of multicasts, provided by the SEQUENCER protocol.
     Order,
-    /// [`Task::calls`].
+    /// RPCs between the members.
     Calls,
-    /// [`Task::counters`].
+    /// Operations on cluster-wide counters. Implies `Primary`.
     Counters,
-    /// [`Task::states`].
+    /// State transfer: members fetch the application state when they start and at random times.
     States,
-    /// [`Task::locks`].
+    /// Contended acquisitions of distributed locks. Implies `Primary`.
     Locks,
-    /// [`Task::maps`].
+    /// Concurrent updates of a replicated map. Implies `Order` and `Primary`.
     Maps,
-    /// [`Task::rows`].
-    Rows,
-    /// [`Task::flags`].
+    /// Bursts of small multicasts, mostly sent close in time to a fault or another event.
+    Bursts,
+    /// Random combinations of message flags, such as `NO_FC` and `RSVP`.
     Flags,
-    /// [`Task::payloads`].
+    /// Payloads of every kind (bytes, object, composite, empty), from zero bytes to many fragments.
     Payloads,
-    /// [`Task::cascades`].
+    /// Correlated faults: several members leave or crash together, or many links fail in one
+    /// direction at once.
     Cascades,
-    /// [`Task::names`].
+    /// Host names instead of IP addresses in the host list of TCPPING, so that discovery has to
+    /// resolve them.
     Names,
 }
 
@@ -48,7 +54,7 @@ impl Feature {
         Feature::States,
         Feature::Locks,
         Feature::Maps,
-        Feature::Rows,
+        Feature::Bursts,
         Feature::Flags,
         Feature::Payloads,
         Feature::Cascades,
@@ -68,7 +74,7 @@ impl Feature {
             Feature::States => "states",
             Feature::Locks => "locks",
             Feature::Maps => "maps",
-            Feature::Rows => "rows",
+            Feature::Bursts => "bursts",
             Feature::Flags => "flags",
             Feature::Payloads => "payloads",
             Feature::Cascades => "cascades",
@@ -105,7 +111,7 @@ impl Task {
             Feature::States => &mut self.states,
             Feature::Locks => &mut self.locks,
             Feature::Maps => &mut self.maps,
-            Feature::Rows => &mut self.rows,
+            Feature::Bursts => &mut self.bursts,
             Feature::Flags => &mut self.flags,
             Feature::Payloads => &mut self.payloads,
             Feature::Cascades => &mut self.cascades,

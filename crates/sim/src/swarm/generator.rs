@@ -1,4 +1,5 @@
-//! Chooses the task (fault profile, stack and features) of each seed.
+//! Chooses the task (fault profile, stack and features) that the simulator runs for each seed. A
+//! choice is either drawn (picked at random from the seed) or pinned (fixed by the caller).
 
 use super::{Configuration, Feature, Profile, Stack, Task, Transport};
 use rgroups_core::Rng;
@@ -41,7 +42,7 @@ pub struct Generator {
     pub policy: Option<PrimaryPolicy>,
     /// `PRIMARY.minority`. Implies PRIMARY.
     pub minority: Option<Minority>,
-    /// See [`Task::mutant`].
+    /// The name of a deliberate protocol bug to enable, to test that the simulator detects it.
     pub mutant: Option<String>,
 }
 
@@ -63,7 +64,7 @@ fn share(feature: Feature) -> f64 {
     match feature {
         Feature::Flags | Feature::Payloads => 0.5,
         Feature::Sends | Feature::Vsync | Feature::Order => 0.4,
-        Feature::Calls | Feature::States | Feature::Rows | Feature::Cascades | Feature::Names => {
+        Feature::Calls | Feature::States | Feature::Bursts | Feature::Cascades | Feature::Names => {
             0.25
         }
         Feature::Primary | Feature::Counters | Feature::Locks | Feature::Maps => 0.15,
@@ -96,6 +97,7 @@ impl Generator {
         Configuration::draw(0, &self.task(0)).validate()
     }
 
+    /// Returns whether an attribute of the PRIMARY protocol is pinned.
     fn configures_primary(&self) -> bool {
         self.policy.is_some() || self.minority.is_some()
     }
@@ -170,6 +172,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    /// Returns a generator that draws every choice except `feature`.
     fn pinning(feature: Feature, on: bool) -> Generator {
         Generator { features: [(feature, on)].into(), ..Generator::default() }
     }
@@ -211,8 +214,9 @@ mod tests {
 
     #[test]
     fn a_named_profile_has_only_the_pinned_features() {
-        let generator = Generator { profiles: vec![Profile::Star], ..pinning(Feature::Rows, true) };
-        assert_eq!(generator.task(9), Task { rows: true, ..Task::new(Profile::Star, 5) });
+        let generator =
+            Generator { profiles: vec![Profile::Star], ..pinning(Feature::Bursts, true) };
+        assert_eq!(generator.task(9), Task { bursts: true, ..Task::new(Profile::Star, 5) });
     }
 
     #[test]

@@ -1,7 +1,9 @@
-//! Swarm testing: each seed determines a stack, a network, a workload and a fault schedule.
+//! Swarm testing: many randomized simulation runs, each with its own subset of features. A seed
+//! determines the protocol stack, the network, the workload and the fault schedule of a run.
 //!
-//! A run applies the load and faults, heals, converges, runs a final round in which all members
-//! send to each other, rests and leaves. The oracles check the whole history.
+//! A run applies the load and faults, ends the faults, waits for a common view, runs a final round
+//! in which all members send to each other, idles, and makes all members leave. The oracles
+//! (invariant checkers) then check the recorded history.
 
 mod action;
 mod draw;
@@ -32,7 +34,7 @@ use rgroups_core::types::group::Minority;
 use std::fmt;
 use std::str::FromStr;
 
-/// A fault profile.
+/// A fault profile: the kinds of network and process faults that a run injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
     /// A lossless LAN without faults. No member may be suspected.
@@ -41,7 +43,7 @@ pub enum Profile {
     Lossy,
     /// Nodes repeatedly crash, leave and restart.
     Churn,
-    /// Partitions and one-way cuts begin and heal.
+    /// Partitions and one-way cuts (links that drop all packets in one direction) begin and heal.
     Partition,
     /// Nodes are slowed or paused, and applications consume slowly or not at all.
     Slow,
@@ -120,7 +122,7 @@ impl Profile {
             Profile::Frozen => "frozen",
             Profile::Star => "star",
             Profile::Apart => "apart",
-            Profile::Foreign => "strangers",
+            Profile::Foreign => "foreign",
         }
     }
 }
@@ -155,15 +157,15 @@ pub struct Task {
     /// Many sends are synchronous, at all acknowledgement levels, and flow control has unusual
     /// settings.
     pub sends: bool,
-    /// The stack has PRIMARY.
+    /// The stack has PRIMARY, which decides which side of a partition is the primary one.
     pub primary: bool,
     /// `PRIMARY.policy`, if the stack has PRIMARY.
     pub policy: PrimaryPolicy,
     /// `PRIMARY.minority`, if the stack has PRIMARY. Maps always use `refuse`.
     pub minority: Minority,
-    /// `GMS.view_synchrony` is enabled.
+    /// View synchrony (`GMS.view_synchrony`) is enabled.
     pub vsync: bool,
-    /// The stack has SEQUENCER.
+    /// The stack has SEQUENCER, which delivers multicasts in total order.
     pub order: bool,
     /// `SEQUENCER.uniform`, if the stack has SEQUENCER, or `None` to draw it from the seed.
     pub uniform: Option<bool>,
@@ -180,14 +182,14 @@ pub struct Task {
     pub maps: bool,
     /// Applications send bursts of multicasts around every fault, which pass through the stack as
     /// message runs (consecutive multicasts processed as a unit).
-    pub rows: bool,
+    pub bursts: bool,
     /// Messages carry random combinations of all message flags.
     pub flags: bool,
     /// Payloads are of all kinds, and of sizes from zero to many fragments.
     pub payloads: bool,
-    /// Faults come in a burst: several members depart together, or many one-way cuts begin together.
+    /// Faults are correlated: several members depart together, or many one-way cuts begin together.
     pub cascades: bool,
-    /// TCPPING lists its hosts by name, so discovery goes through a provider.
+    /// TCPPING lists host names instead of IP addresses, so discovery has to resolve them.
     pub names: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
@@ -210,7 +212,7 @@ impl Task {
             states: false,
             locks: false,
             maps: false,
-            rows: false,
+            bursts: false,
             flags: false,
             payloads: false,
             cascades: false,

@@ -1,4 +1,4 @@
-//! The stacks that swarms (batches of randomized runs) use.
+//! The protocol stacks that randomized simulation runs (swarms) use.
 //!
 //! They are the presets with small buffers and short timeouts, so that a one-minute run reaches
 //! conditions that would take a day in production.
@@ -54,10 +54,10 @@ impl FromStr for Transport {
 /// The preset stack of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stack {
-    /// NAKACK2, UNICAST3, STABLE, MFC and UFC.
+    /// Credit-based flow control: NAKACK2, UNICAST3, STABLE, MFC and UFC.
     #[default]
     Credits,
-    /// NAKACK4 and UNICAST4.
+    /// Flow control by bounded send windows: NAKACK4 and UNICAST4.
     Windows,
 }
 
@@ -81,7 +81,7 @@ impl FromStr for Stack {
     }
 }
 
-/// The stack parameters that a configuration draws.
+/// The stack parameters that vary randomly between runs. Sizes and credits are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tuning {
     /// Transport.
@@ -196,6 +196,7 @@ impl Tuning {
             .with("FD_ALL3", "timeout", &millis(FAILURE_TIMEOUT))
     }
 
+    /// Returns the preset with credit-based flow control, for `nodes` nodes.
     fn with_credits(&self, nodes: usize) -> StackPlan {
         let base = match self.transport {
             Transport::Udp => StackPlan::udp(),
@@ -218,6 +219,7 @@ impl Tuning {
         )
     }
 
+    /// Returns the preset with NAKACK4 and UNICAST4, with the window capacities `w`.
     fn with_windows(&self, nodes: usize, w: &Windows) -> StackPlan {
         let mut base = match self.transport {
             Transport::Udp | Transport::InProcess => StackPlan::udp_new(),

@@ -16,9 +16,9 @@ pub struct Summary {
     pub failures: Vec<Outcome>,
     /// The sum of the statistics of all seeds.
     pub total: Stats,
-    /// The combined coverage of all seeds.
+    /// The situations that the seeds exercised, combined.
     pub coverage: Coverage,
-    /// The cases that the oracles checked and exempted.
+    /// The number of cases that the oracles (invariant checkers) checked and exempted.
     pub tally: Tally,
 }
 

@@ -1,4 +1,8 @@
-//! Executes a configuration, phase by phase.
+//! Executes one randomized simulation run and checks its history with the oracles (invariant
+//! checkers).
+//!
+//! The phases are: scheduled load and faults, convergence on one view, a final round of traffic
+//! without faults, an idle period, and the departure of all members.
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
@@ -25,11 +29,11 @@ pub struct Outcome {
     pub seed: u64,
     /// The violations. Empty if the seed passed.
     pub violations: Vec<Violation>,
-    /// The hash of the transcript.
+    /// The hash of the transcript (the log of the run), used to check determinism.
     pub transcript_hash: u64,
     /// The statistics of the run.
     pub stats: Stats,
-    /// The coverage of the run.
+    /// The situations that the run exercised.
     pub coverage: Coverage,
     /// The cases that the oracles checked and exempted.
     pub tally: Tally,
@@ -114,6 +118,7 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     (Outcome { seed: c.seed, violations, transcript_hash: hash, stats, coverage, tally }, lines)
 }
 
+/// Runs all phases. Those after convergence are skipped if the members do not converge.
 fn execute(c: &Configuration, keep_lines: bool) -> Cluster {
     let mut run = Run::new(c, keep_lines);
     run.load_and_faults(c);
@@ -131,6 +136,7 @@ fn final_size(c: &Configuration) -> usize {
     usize::try_from(c.tuning.max_credits / 5).unwrap_or(10_000)
 }
 
+/// Returns the parameters of the run that the oracles need to know.
 fn conditions(c: &Configuration) -> Conditions {
     Conditions {
         max_credits: c.tuning.max_credits,
@@ -203,7 +209,7 @@ impl Run {
         let settings = Settings {
             link: c.link,
             map: c.task.maps,
-            rows: c.task.rows,
+            bursts: c.task.bursts,
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, c.plan())
@@ -222,6 +228,7 @@ impl Run {
         Run { cluster, healthy }
     }
 
+    /// Applies each scheduled event at its time.
     fn load_and_faults(&mut self, c: &Configuration) {
         for (when, action) in &c.schedule {
             let now = self.cluster.now().since(rgroups_core::Time::ZERO);
@@ -230,6 +237,7 @@ impl Run {
         }
     }
 
+    /// Applies one event to the cluster.
     fn act(&mut self, action: &Action) {
         let c = &mut self.cluster;
         match action {
@@ -366,7 +374,7 @@ impl Run {
         }
     }
 
-    /// Reads every key with a put-if-absent, cycling through the members.
+    /// Reads every key of the replicated map with a put-if-absent, cycling through the members.
     fn final_changes(&mut self, names: &[String]) {
         for (key, name) in (0..KEYS).zip(names.iter().cycle()) {
             let change = Change::PutIfAbsent { key: Value::Int(key), value: Value::Int(-1) };
@@ -402,6 +410,7 @@ impl Run {
         self.cluster.note(EventKind::Phase(Phase::Closed));
     }
 
+    /// Returns the names of the running nodes.
     fn running(&self) -> Vec<String> {
         let running = self.cluster.names().filter(|n| self.cluster.incarnation(n).is_some());
         running.map(str::to_owned).collect()

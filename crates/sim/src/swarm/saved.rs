@@ -1,5 +1,5 @@
-//! The text form of a configuration, so that a failure can be replayed after the generator has
-//! changed.
+//! Saved scenarios: the text form of a simulation run's [`Configuration`]. It allows a failure to
+//! be replayed after the random generator has changed.
 //!
 //! The format has one setting per line, then one event per line, prefixed by its time. `#` starts a
 //! comment. Omitted settings have their defaults.
@@ -100,6 +100,7 @@ impl FromStr for Configuration {
 }
 
 impl Configuration {
+    /// Applies one line of a saved scenario: a setting or a timed event.
     fn read_line(&mut self, w: &mut Words<'_>) -> Result<(), String> {
         let Ok(key) = w.next("a setting") else { return Ok(()) };
         let (task, t) = (&mut self.task, &mut self.tuning);

@@ -14,7 +14,7 @@ use rgroups_core::Duration;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-/// The part of a drawn configuration to run.
+/// The part of a generated configuration to run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The schedule indices of the events to run, or `None` for all.
@@ -41,7 +41,7 @@ impl Selection {
 pub struct Shrunk {
     /// The selection that still fails.
     pub selection: Selection,
-    /// Number of events that the seed drew.
+    /// Number of events in the complete schedule of the seed.
     pub drawn: usize,
     /// The remaining events, as script lines.
     pub script: Vec<String>,
@@ -119,6 +119,7 @@ pub fn shrink(
 struct Shrinking<'a> {
     /// The complete configuration of the seed.
     drawn: &'a Configuration,
+    /// The id of the invariant that a smaller selection must still violate.
     invariant: &'static str,
     /// The smallest selection found that still violates `invariant`.
     best: Selection,

@@ -1,9 +1,11 @@
 use super::*;
 
+/// Asserts that `seeds` violate no invariant with this fault profile and no optional features.
 fn passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {
     passes_all(&Task::new(profile, members), seeds);
 }
 
+/// Asserts that `seeds` violate no invariant with `task`. Reports a replay command per failure.
 fn passes_all(task: &Task, seeds: std::ops::Range<u64>) {
     let summary = run(seeds, std::array::from_ref(task), 2, &|_| true);
     let report: Vec<String> = summary

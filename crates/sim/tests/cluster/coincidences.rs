@@ -400,9 +400,9 @@ fn fetch_started_while_excluded_completes_after_merge() {
 /// merge.
 #[test]
 fn message_in_state_is_skipped_when_ordered_again() {
-    for (rows, size) in [(false, 100), (true, 100), (false, 100_000)] {
+    for (bursts, size) in [(false, 100), (true, 100), (false, 100_000)] {
         let mut c =
-            Cluster::new(Settings { rows, ..Settings::new(1, ordered(fast_merging_stack())) });
+            Cluster::new(Settings { bursts, ..Settings::new(1, ordered(fast_merging_stack())) });
         c.form(&["A", "B", "D"]);
         c.run_for(SECOND);
         c.cut("A", "D");
@@ -424,7 +424,7 @@ fn message_in_state_is_skipped_when_ordered_again() {
         await_view_size(&mut c, &["D", "J", "K"], 5);
         let new = multicast(&mut c, "D");
         c.run_for(SECOND);
-        assert_eq!([delivered(&c, "J"), delivered(&c, "K")], [[new]; 2], "{rows}, {size}");
+        assert_eq!([delivered(&c, "J"), delivered(&c, "K")], [[new]; 2], "{bursts}, {size}");
     }
 }
 

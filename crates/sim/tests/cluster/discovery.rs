@@ -75,7 +75,7 @@ fn only_members_of_one_wire_version_form_a_group() {
     for current in [StackPlan::udp(), StackPlan::tcp([addresses::transport(Host(0))])] {
         let mut older = current.clone();
         older.wire = Context { version: Version::new(5, 4, 0) };
-        let mut c = Cluster::new(Settings { rows: true, ..Settings::new(1, older) });
+        let mut c = Cluster::new(Settings { bursts: true, ..Settings::new(1, older) });
         c.form(&["A", "B"]);
         c.start_with("C", &current);
         for _ in 0..10 {

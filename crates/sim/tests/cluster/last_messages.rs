@@ -21,7 +21,7 @@ fn plans() -> [StackPlan; 3] {
 
 fn group(seed: u64, plan: StackPlan) -> Cluster {
     let link = Link { loss: 0.05, reordering: 0.05, ..Link::lan() };
-    let mut c = Cluster::new(Settings { rows: true, link, ..Settings::new(seed, plan) });
+    let mut c = Cluster::new(Settings { bursts: true, link, ..Settings::new(seed, plan) });
     c.form(&NAMES);
     c.run_for(Duration::from_secs(5));
     c

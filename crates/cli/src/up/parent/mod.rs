@@ -215,7 +215,7 @@ async fn serve_connection(
                 Err(_) => error_reply("request not handled: the cluster is stopping"),
             }
         }
-        Err(e) => error_reply(format!("cannot parse the control request: {e}")),
+        Err(e) => error_reply(format!("`rgroups up` cannot parse the `up-ctl` request: {e}")),
     };
     if let Ok(text) = serde_json::to_string(&reply) {
         let _ = write.write_all((text + "\n").as_bytes()).await;

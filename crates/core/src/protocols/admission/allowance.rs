@@ -2,10 +2,10 @@
 //!
 //! Each destination has a token bucket. A `NO_FC` message takes its size from it, and every four
 //! bytes that flow control admits put one byte back. A message that exceeds the bucket's content
-//! loses its flag and waits for credit like any other. A receiver that stops consuming stops the
-//! admissions, so its backlog of such messages is at most [`ALLOWANCE`] plus a quarter of its
-//! flow-controlled backlog. This needs no acknowledgement, and so works with every stack and with
-//! JGroups.
+//! loses its flag and waits for credit like any other. When a receiver stops consuming, flow control
+//! blocks and the bucket is no longer refilled, so its backlog of such messages is at most
+//! [`ALLOWANCE`] plus a quarter of its flow-controlled backlog. This needs no acknowledgement, and
+//! so works with every stack and with JGroups.
 
 use crate::protocols::reliable::LEAST_COST;
 use crate::{OpId, Uuid, View};

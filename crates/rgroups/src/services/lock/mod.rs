@@ -87,7 +87,7 @@ pub struct LockHolder {
 #[non_exhaustive]
 pub enum LockLoss {
     /// This member's view is not primary, or is no longer known to be (PRIMARY).
-    #[error("the view may no longer be primary")]
+    #[error("this member may no longer be in the primary partition")]
     NotPrimary,
     /// This member's partition merged into a larger one, whose locks take precedence.
     #[error("partitions merged, and the locks of the other partition take precedence")]
@@ -111,7 +111,7 @@ pub enum LockError {
     #[error("the channel is closed")]
     Closed,
     /// This member's view is not primary.
-    #[error("lock request was refused: the view is not primary")]
+    #[error("lock request was refused: this member is not in the primary partition")]
     NotPrimary,
     /// The lock is held, and the request had a timeout of zero.
     #[error("failed to acquire the lock: it is already held")]

@@ -95,7 +95,7 @@ pub enum RpcError {
     #[error("{0} is overloaded: it has reached its limit of concurrent requests")]
     Overloaded(Address),
     /// The target could not decode the request. It did not execute the request.
-    #[error("{0} failed to decode the request")]
+    #[error("{0} did not execute the RPC: failed to decode the request")]
     Unreadable(Address),
     /// The target has just joined or rejoined, and the state that it fetched already contains the
     /// effect of the request. It did not execute the request and has no result.
@@ -103,7 +103,10 @@ pub enum RpcError {
     CoveredByState(Address),
     /// The target did not execute the request. It has just fetched a state that lacks the request
     /// but contains later messages from the caller.
-    #[error("{0} did not execute the RPC: it is missing from the fetched state")]
+    #[error(
+        "{0} did not execute the RPC: a state transfer skipped the request, and the fetched state \
+         does not include the request's effect"
+    )]
     MissingFromState(Address),
     /// The response does not have the expected type.
     #[error("failed to decode the response from {from}: {why}")]
@@ -118,7 +121,7 @@ pub enum RpcError {
     #[error("the RPC completed before {0} responded")]
     NotAwaited(Address),
     /// [`CallOptions::filter`] rejected the target's response.
-    #[error("the filter rejected the response from {0}")]
+    #[error("the RPC's response filter rejected the response from {0}")]
     Rejected(Address),
 }
 
@@ -150,6 +153,7 @@ impl Diagnose for RpcError {
                 Some("the target reads too slowly: check for blocked sends".into())
             }
             RpcError::OnlyValues(_) => Some("use call_values".into()),
+            RpcError::MissingFromState(_) => Some("repeat the RPC for that member".into()),
             RpcError::TooManyCalls { .. }
             | RpcError::Encode { .. }
             | RpcError::Timeout { .. }
@@ -160,7 +164,6 @@ impl Diagnose for RpcError {
             | RpcError::Overloaded(_)
             | RpcError::Unreadable(_)
             | RpcError::CoveredByState(_)
-            | RpcError::MissingFromState(_)
             | RpcError::Decode { .. }
             | RpcError::Rejected(_)
             | RpcError::NotAwaited(_) => None,

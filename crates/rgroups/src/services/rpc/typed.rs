@@ -12,7 +12,7 @@ pub(crate) fn write<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
 pub(crate) fn read<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} trailing bytes", rest.len())),
+        Ok((_, rest)) => Err(format!("{} trailing bytes after the value", rest.len())),
         Err(e) => Err(e.to_string()),
     }
 }

@@ -1,5 +1,5 @@
-//! The text form of scheduled events. It uses the scenario language (`script/language.md`) where
-//! that has a matching command.
+//! The text form of the events that a simulation run schedules, as used in saved scenarios. It uses
+//! the scenario language (`script/language.md`) where that has a matching command.
 
 mod read;
 
@@ -142,6 +142,7 @@ fn write_send(f: &mut fmt::Formatter<'_>, from: &str, m: &Outgoing) -> fmt::Resu
     m.among.as_ref().map_or(Ok(()), |among| write!(f, " among {}", among.join(" ")))
 }
 
+/// The acknowledgement levels of a synchronous send, and their keywords.
 const LEVELS: [(SyncLevel, &str); 3] = [
     (SyncLevel::OnReceive, "receive"),
     (SyncLevel::OnContiguous, "contiguous"),

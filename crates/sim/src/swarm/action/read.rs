@@ -1,4 +1,5 @@
-//! Parses events: the inverse of their `Display`.
+//! Parses the scheduled events of a saved simulation scenario, such as `send A to B 100 oob`. This
+//! is the inverse of `Display` for [`Action`].
 
 use super::{Action, LEVELS, seconds};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
@@ -63,6 +64,7 @@ impl Action {
     }
 }
 
+/// Parses a duration in seconds, such as `1.5s`.
 fn time(w: &mut Words<'_>) -> Result<Duration, String> {
     seconds(w.next("a time")?)
 }
@@ -73,10 +75,12 @@ fn after(w: &mut Words<'_>, keyword: &str) -> Result<Duration, String> {
     time(w)
 }
 
+/// Parses `keyword` followed by a member name. Returns `None` if the keyword is absent.
 fn member_after(w: &mut Words<'_>, keyword: &str) -> Result<Option<String>, String> {
     w.next_if(keyword).then(|| w.next("the member").map(str::to_owned)).transpose()
 }
 
+/// Parses one of the keywords in `choices` and returns its value.
 fn one_of<T: Copy>(w: &mut Words<'_>, choices: &[(T, &str)]) -> Result<T, String> {
     let word = w.next("a word")?;
     choices.iter().find(|(_, name)| *name == word).map(|(value, _)| *value).ok_or_else(|| {
@@ -85,6 +89,7 @@ fn one_of<T: Copy>(w: &mut Words<'_>, choices: &[(T, &str)]) -> Result<T, String
     })
 }
 
+/// Parses a one-way link failure (`A > B`) or a partition (`A B | C`).
 fn cut(words: &[String]) -> Action {
     match words {
         [from, arrow, to] if arrow == ">" => Action::Cut(from.clone(), to.clone()),
@@ -92,6 +97,7 @@ fn cut(words: &[String]) -> Action {
     }
 }
 
+/// Parses the destination, size and options of a message.
 fn send(w: &mut Words<'_>) -> Result<Outgoing, String> {
     let to = member_after(w, "to")?;
     let mut m = Outgoing::new(to.as_deref(), w.number("the size")?);
@@ -120,6 +126,7 @@ fn send(w: &mut Words<'_>) -> Result<Outgoing, String> {
     Ok(m)
 }
 
+/// Parses the targets, size, handler behaviour, response mode and timeout of an RPC.
 fn call(w: &mut Words<'_>) -> Result<OutgoingRpc, String> {
     one_of(w, &[((), "to")])?;
     let mut to = (!w.next_if("all")).then(Vec::new);
@@ -148,6 +155,7 @@ fn call(w: &mut Words<'_>) -> Result<OutgoingRpc, String> {
     Ok(OutgoingRpc { to, size, behaviour, wait: one_of(w, &waits)?, within: after(w, "within")? })
 }
 
+/// Parses an update of the replicated map.
 fn change(w: &mut Words<'_>) -> Result<Change, String> {
     let verb = w.next("the map operation")?;
     let mut int = || w.number("a key or value").map(Value::Int);
@@ -159,6 +167,7 @@ fn change(w: &mut Words<'_>) -> Result<Change, String> {
     }
 }
 
+/// Parses a counter operation.
 fn count(w: &mut Words<'_>) -> Result<CounterAction, String> {
     let verb = w.next("the counter operation")?;
     let mut int = || w.number("a value");

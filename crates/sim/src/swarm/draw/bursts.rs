@@ -1,4 +1,4 @@
-//! Bursts of small multicasts that coincide with other events.
+//! Schedules bursts of small multicasts that coincide with other events of a simulation run.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::cluster::Outgoing;

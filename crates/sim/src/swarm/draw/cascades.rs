@@ -1,4 +1,4 @@
-//! Correlated faults, which independent random choices almost never produce.
+//! Schedules cascades: correlated faults, which independent random choices almost never produce.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::swarm::Profile;
@@ -35,7 +35,8 @@ impl ScheduleBuilder {
         }
     }
 
-    /// Cuts about a third of all directions for longer than failure detection takes.
+    /// Drops all packets on about a third of the directed links, for longer than failure detection
+    /// takes.
     fn many_one_way_cuts(&mut self) {
         let when = self.random_duration(FAULTS_FROM, FAULTS_UNTIL - Duration::from_secs(20));
         let names = self.names.clone();

@@ -25,7 +25,7 @@ pub struct Configuration {
     pub task: Task,
     /// The stack parameters.
     pub tuning: Tuning,
-    /// The link during the fault phase.
+    /// The delay, loss, duplication and reordering of the network during the fault phase.
     pub link: Link,
     /// The clock rate error of each node, in parts per million.
     pub drift: Vec<i32>,
@@ -58,9 +58,9 @@ pub enum Action {
     Slow(String, Duration),
     /// Sets the consumption rate of the node's application.
     Consumption(String, Consumption),
-    /// Partitions the network.
+    /// Partitions the network into these groups of nodes.
     Partition(Vec<Vec<String>>),
-    /// Cuts one direction.
+    /// Drops all packets from the first node to the second (a one-way cut).
     Cut(String, String),
     /// Ends all partitions and cuts.
     Heal,
@@ -76,9 +76,9 @@ pub enum Action {
     Fail(String, bool),
     /// Issues an RPC.
     Call(String, OutgoingRpc),
-    /// Runs a counter operation with this timeout.
+    /// Runs an operation on the named counter, with this timeout.
     Count(String, &'static str, CounterAction, Duration),
-    /// Changes the map with this timeout.
+    /// Updates the replicated map, with this timeout.
     Change(String, Change, Duration),
     /// Fetches the state from this member, or from any provider, with this timeout.
     Fetch(String, Option<String>, Duration),
@@ -99,15 +99,15 @@ pub struct Workload {
     pub until: Duration,
 }
 
-/// The shared counters. There are enough that each has few indeterminate operations, because every
-/// such operation doubles the linearizability search.
+/// The names of the shared counters. There are enough that each has few operations with an unknown
+/// outcome, because every such operation doubles the linearizability search.
 pub(super) const COUNTERS: [&str; 8] =
     ["orders", "stock", "visits", "seats", "errors", "clicks", "cups", "doors"];
 
 /// Number of map keys, chosen for the same reason as the number of [`COUNTERS`].
 pub(super) const KEYS: i32 = 12;
 
-/// The shared locks.
+/// The names of the distributed locks.
 pub(super) const LOCKS: [&str; 3] = ["door", "gate", "hatch"];
 
 /// Returns the maximum nesting depth of RPCs. An RPC of depth `d` causes `members` to the power of
@@ -118,6 +118,7 @@ pub(super) fn max_nesting(members: usize) -> u8 {
 
 /// Start of the window for load and faults. Nodes start before it.
 const FAULTS_FROM: Duration = Duration::from_secs(6);
+/// End of the window for load and faults.
 const FAULTS_UNTIL: Duration = Duration::from_secs(36);
 
 impl Configuration {
@@ -183,7 +184,7 @@ impl Configuration {
         if task.maps {
             draw.map_changes();
         }
-        if task.rows {
+        if task.bursts {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0009);
             draw.bursts();
         }
@@ -233,6 +234,7 @@ impl ScheduleBuilder {
         self.rng.pick(&self.names).cloned().unwrap_or_default()
     }
 
+    /// Draws the delay, jitter, loss, duplication and reordering of the network.
     fn link(&mut self, profile: Profile) -> Link {
         let lan = Link {
             delay: self.random_duration(Duration::from_micros(50), Duration::from_micros(2_000)),
@@ -440,12 +442,14 @@ impl ScheduleBuilder {
         OutgoingRpc { to, wait, within, size, behaviour }
     }
 
+    /// Draws the acknowledgement options of a synchronous send.
     fn sync(&mut self) -> AckOptions {
         let levels = [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver];
         let level = self.rng.pick(&levels).copied().unwrap_or_default();
         AckOptions { level, timeout: Some(Duration::from_secs(5)), to: None }
     }
 
+    /// Schedules the faults of `profile`.
     fn faults(&mut self, profile: Profile) {
         match profile {
             Profile::Lan | Profile::Lossy | Profile::ColdStart => {}
@@ -493,6 +497,7 @@ impl ScheduleBuilder {
         }
     }
 
+    /// Adds a series of partitions and one-way cuts, each of which heals before the next.
     fn partitions(&mut self) {
         let mut when = FAULTS_FROM + self.random_duration(Duration::ZERO, Duration::from_secs(4));
         while when < FAULTS_UNTIL - Duration::from_secs(2) {
@@ -511,6 +516,7 @@ impl ScheduleBuilder {
         }
     }
 
+    /// Adds a partition that heals one to five minutes after the fault window ends.
     fn long_partition(&mut self) {
         let (when, groups) = (self.random_duration(FAULTS_FROM, FAULTS_UNTIL), self.groups());
         self.at(when, Action::Partition(groups));
@@ -518,6 +524,7 @@ impl ScheduleBuilder {
         self.at(FAULTS_UNTIL + lasts, Action::Heal);
     }
 
+    /// Adds random bytes and packets from another cluster, sent to random nodes.
     fn foreign_traffic(&mut self) {
         for _ in 0..self.rng.between(1, 20) {
             let (when, name) =

@@ -1,4 +1,5 @@
-//! Workloads for counters, the map, state transfer and locks.
+//! Schedules the random workloads that use shared data: counters, the replicated map, state
+//! transfer and locks.
 
 use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS, ScheduleBuilder};
 use crate::cluster::StatePolicy;
@@ -55,8 +56,9 @@ impl ScheduleBuilder {
         }
     }
 
-    /// Adds a state transfer to most starts, some later transfers, and possibly a period in which
-    /// an application provides no state. Returns the state padding in bytes.
+    /// Adds a state transfer to most node starts, some later transfers, and possibly a period in
+    /// which an application provides no state. Returns the number of bytes by which to enlarge
+    /// every state.
     pub(super) fn states(&mut self) -> usize {
         const FETCHES: usize = 6;
         let (shortest, longest) = (Duration::from_millis(100), Duration::from_secs(20));

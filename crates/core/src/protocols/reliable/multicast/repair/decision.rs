@@ -19,7 +19,7 @@ const MAX_PER_STEP: usize = 8192;
 pub(super) enum Reporters {
     /// All surviving members reported.
     All,
-    /// All participating members reported, but JGroups members survive too.
+    /// All rgroups members reported; surviving JGroups members never report.
     AllRgroups,
     /// At least one report is missing.
     Some,
@@ -77,7 +77,7 @@ impl Holding {
         self.delivered == cut.upto && self.ahead == cut.ahead
     }
 
-    /// Returns the sequence number to which this member alone can advance others from `n`.
+    /// Returns the sequence number up to which this member can supply the messages after `n`.
     ///
     /// Returns `None` if its window starts beyond `n`, because it joined later and has none of the
     /// earlier messages. Stability also moves the start of a window, but then all members have
@@ -104,7 +104,10 @@ impl Holding {
 }
 
 /// Returns the sequence numbers of `cut` that `window` lacks, truncated if there are many.
-pub(super) fn lacking_here<'a>(window: &'a Window, cut: &'a Cut) -> impl Iterator<Item = i64> + 'a {
+pub(super) fn missing_from_window<'a>(
+    window: &'a Window,
+    cut: &'a Cut,
+) -> impl Iterator<Item = i64> + 'a {
     lacking(window.delivered(), |n| window.has(n), cut)
 }
 
@@ -135,7 +138,7 @@ pub(super) fn holder(
 /// Removes from `cut` the messages that could not be fetched. The result ends before the first
 /// message that `window` lacks, and is not certain.
 pub(super) fn shortened(window: &Window, cut: &Cut) -> Cut {
-    let upto = match lacking_here(window, cut).find(|n| !after(*n, cut.upto)) {
+    let upto = match missing_from_window(window, cut).find(|n| !after(*n, cut.upto)) {
         Some(first) => first.wrapping_sub(1),
         None => cut.upto,
     };
