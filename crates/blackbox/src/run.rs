@@ -55,7 +55,7 @@ pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Resu
     let mut run = Run {
         cluster: Cluster::new(*scenario, Network::create(network, loss_percent)?, credits, dir),
         rng,
-        /// The log of injected faults, `faults.log`.
+        // The log of injected faults, `faults.log`.
         journal: File::create(dir.join("faults.log"))?,
         problems: Vec::new(),
     };

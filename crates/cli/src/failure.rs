@@ -99,7 +99,8 @@ impl Failure {
             if self.report.is_some() {
                 e["error"]["findings"] = all.map(finding).collect();
             }
-            // The failure may be that standard output cannot be written.
+            // Ignore a write error: the failure being reported may itself be that standard output
+            // cannot be written.
             let _ = writeln!(std::io::stdout(), "{e}");
         }
         if let Some(report) = &self.report {

@@ -18,7 +18,7 @@ const NO_LEADER: u8 = 5;
 pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (ch, events) = join::join(&a.cluster, &a.join).await?;
-    // Signals to senders that this member does not receive messages.
+    // Dropping the event stream signals to senders that this member does not receive messages.
     drop(events);
     let mut leaders = ch.leader();
     let deadline = Instant::now() + PRIMARY_TIMEOUT;

@@ -98,7 +98,8 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Bench(_) | Command::BenchMember(_) => Err(not_built("bench")),
         #[cfg(feature = "bench")]
         Command::Bench(a) => block_on(bench::run(a, json)),
-        // The callers gain more from sharing one thread than from having a second.
+        // The worker process of `bench rpc` uses one runtime thread instead of two, because its
+        // concurrent RPC client tasks run faster when they share a thread.
         #[cfg(feature = "bench")]
         Command::BenchMember(a) if a.peer == args::Peer::Invoker => {
             let mut threads = tokio::runtime::Builder::new_multi_thread();

@@ -41,13 +41,13 @@ fn action(verb: MapVerb, words: &[String]) -> Result<Action, Failure> {
             let mut values = values.into_iter();
             match (values.next(), values.next()) {
                 (Some(key), Some(value)) => Ok(Action::Put(key, value)),
-                _ => Err(Failure::usage("put takes KEY VALUE")),
+                _ => Err(Failure::usage("`put` requires two arguments, KEY and VALUE")),
             }
         }
         (MapVerb::List, Err(none)) if none.is_empty() => Ok(Action::List),
         (MapVerb::Watch, Err(none)) if none.is_empty() => Ok(Action::Watch),
         (MapVerb::Get | MapVerb::Del, Err(_)) => Err(Failure::usage("get and del take one KEY")),
-        (MapVerb::Put, _) => Err(Failure::usage("put takes KEY VALUE")),
+        (MapVerb::Put, _) => Err(Failure::usage("`put` requires two arguments, KEY and VALUE")),
         (MapVerb::List | MapVerb::Watch, _) => {
             Err(Failure::usage("list and watch take no KEY or VALUE"))
         }

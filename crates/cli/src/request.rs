@@ -13,7 +13,7 @@ pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
     let call = call(&a.method, &a.args)?;
     let mut signals = Signals::new()?;
     let (ch, events) = join::join(&a.cluster, &a.join).await?;
-    // Signals to senders that this member does not receive messages.
+    // Dropping the event stream signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {
         code = request(a, call, json, &ch) => code,

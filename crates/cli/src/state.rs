@@ -80,7 +80,8 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
     Ok(0)
 }
 
-/// The destination of a state. A file is renamed to its final name only when it is complete.
+/// The output to which the fetched state is written. A file gets its final name only when the
+/// transfer is complete.
 enum Sink {
     /// Standard output; `begun` is set once any bytes have been written.
     Stdout { begun: bool },
@@ -99,8 +100,8 @@ impl Sink {
         Sink::File { name: file.to_owned(), part: part.into(), file: None }
     }
 
-    /// Starts a transfer, discarding any earlier output. Fails if that already went to standard
-    /// output.
+    /// Starts or restarts a transfer, discarding the bytes of any earlier attempt. Fails if such
+    /// bytes were already written to standard output, where they cannot be discarded.
     fn begin(&mut self) -> std::io::Result<()> {
         match self {
             Sink::Stdout { begun: true } => Err(std::io::Error::other(

@@ -149,7 +149,8 @@ impl Observations {
                     self.violations.push(format!("call {n} of {name}: {value}"));
                     "wrong value"
                 }
-                // Flow control waits for the slowest member, so an unsent request reaches none.
+                // Flow control holds a multicast until the slowest member has credit, so a request
+                // that is reported as not sent must not have reached any member.
                 Err(RpcError::Timeout { sent: false, .. }) if took >= DEADLINE => {
                     self.unsent.entry(member).or_default().push(n);
                     "timeout, not sent"

@@ -71,8 +71,11 @@ impl Census {
     }
 }
 
-/// Labels a message with the protocol that created it: the first header that does not belong to a
-/// protocol that merely carries it.
+/// Returns a message's label, such as `GMS VIEW`: the protocol that created it and the header type.
+///
+/// The transport, NAKACK2 and UNICAST3 also add headers to the messages of other protocols, so the
+/// first header of any other protocol is preferred. If there is none, the NAKACK2 or UNICAST3
+/// header is used.
 pub(crate) fn label(m: &Message) -> String {
     const CARRIERS: [ProtId; 3] = [ProtId::TP, ProtId::NAKACK2, ProtId::UNICAST3];
     let headers = || m.headers.iter();

@@ -1,8 +1,8 @@
 //! The network model: delay, loss, duplication and partitions between hosts.
 //!
-//! The network decides each packet's fate but stores no packets. The cluster schedules datagrams,
-//! and [`crate::connections`] schedules stream data. The network knows only host indices, not the
-//! processes that run on the hosts.
+//! The network decides whether and when each packet arrives, but stores no packets. The cluster
+//! schedules datagrams, and [`crate::connections`] schedules stream data. The network knows only
+//! host indices, not the processes that run on the hosts.
 
 use crate::census::Census;
 use crate::filter::{Rule, Verdict};

@@ -47,7 +47,8 @@ impl Kind {
             Kind::Bytes => Body::bytes(content),
             Kind::Object => Body::object(Object::Primitive(Value::Bytes(content))),
             Kind::Composite => {
-                // The first part keeps the marker and id contiguous, for `found_in`.
+                // The first part holds at least the marker and the id. `found_in` searches packets
+                // for these eight bytes and would miss them if they were split between the parts.
                 let first = content.split_to((content.len() / 2).max(SMALLEST).min(content.len()));
                 Body::Composite([first, content].map(|b| Message::multicast(Body::bytes(b))).into())
             }

@@ -107,8 +107,8 @@ fn counter_request_applied_twice_is_detected() {
 
 #[test]
 fn delivery_during_pending_view_is_detected() {
-    // About one seed in 500 of each profile detects it, because a view must stay pending for long
-    // enough.
+    // The bug shows only if a view stays pending for long enough, which happens in about one seed
+    // in 500 of each profile. The test therefore tries two profiles.
     let in_one_of =
         |p| caught_in(Mutant::NotHeldBackForView, Task { vsync: true, ..Task::new(p, 5) });
     assert!([Profile::Mixed, Profile::Lan].into_iter().any(in_one_of));

@@ -103,8 +103,9 @@ async fn call(
         Some(level) => {
             let sync = AckOptions { level, timeout: Some(timeout), to: None };
             let sending = synchronous(calls.count, first(ONE_WAY), sync, members.len(), ch.clone());
-            // The sender also receives its own multicasts, and acknowledges them only when it
-            // consumes them.
+            // The sender also receives its own multicasts and acknowledges them only when it
+            // consumes them. It must therefore keep consuming events, or its sends would never
+            // complete.
             consume_until_done(sending, events).await?
         }
     };

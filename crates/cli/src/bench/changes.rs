@@ -132,7 +132,8 @@ async fn joined(team: &mut Team, timeout: Duration) -> Result<(f64, f64), Failur
             _ => {}
         }
     }
-    // The new member installs its first view when `connect` returns.
+    // The new member does not report when it called `connect`. It installs its first view when
+    // `connect` returns, so the start time is the time of that view minus the join time.
     let took = took.unwrap_or(0);
     let began = seen.get(&number).map_or(0, |at| at.saturating_sub(took));
     let last = seen.into_values().max().unwrap_or(0);

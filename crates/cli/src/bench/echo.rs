@@ -65,7 +65,8 @@ fn accept(kind: Type, own: &Socket) -> io::Result<Socket> {
 
 /// Runs the round trips of one round: process 0 sends and times them, and the others echo.
 fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Measurements> {
-    // A round trip involves only processes 0 and 1.
+    // Without an acknowledgement level, the round is the baseline for a unicast round trip, which
+    // involves only processes 0 and 1. Those two use one socket each, and the others use none.
     let links = if calls.level.is_some() {
         links
     } else {

@@ -11,7 +11,8 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 
 /// Requested socket buffer size, in bytes.
 const BUFFER: usize = 4 << 20;
-/// The kernel charges a datagram up to this multiple of its size against the buffer.
+/// Allowance for kernel overhead: a queued datagram may occupy up to this multiple of its size in
+/// the socket's receive buffer.
 const OVERHEAD: u64 = 3;
 /// Size of the datagram header in bytes. It holds the sender's index and its count of bytes sent so
 /// far.

@@ -28,7 +28,8 @@ fn class_path() -> Result<String, Failure> {
 /// Returns the command that starts member `number`.
 pub(super) fn command(number: usize, spec: &TeamSpec) -> Result<Command, Failure> {
     let failed = |e: std::io::Error| Failure::run(format!("cannot write Bench.java: {e}"));
-    // Each member gets its own file, because another may be reading while this one is written.
+    // Each member gets its own copy of the source file, because the JVM of an earlier member may
+    // still be reading its copy while this one is written.
     let folder = folder().join(number.to_string());
     std::fs::create_dir_all(&folder).map_err(failed)?;
     let source = folder.join("Bench.java");
@@ -44,8 +45,9 @@ pub(super) fn command(number: usize, spec: &TeamSpec) -> Result<Command, Failure
     java.arg("-Djgroups.bundler.capacity=64k");
     let port = match spec.transport {
         Transport::Udp => {
-            // Avoid the rgroups members and other users of the stack file's multicast group on this
-            // machine.
+            // Use a multicast port derived from the process id, so that these members do not
+            // receive the traffic of the rgroups members or of other programs that use the same
+            // stack file.
             let group = 31_000 + std::process::id() % 10_000;
             java.arg(format!("-Djgroups.udp.mcast_port={group}"));
             0

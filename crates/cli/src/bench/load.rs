@@ -250,8 +250,8 @@ impl RoundVerifier {
             return Ok(());
         }
         stream.next += 1;
-        // Each sender's messages are in sequence, so the order of the senders determines the total
-        // order.
+        // Each sender's messages arrive in FIFO order, so hashing only the sender of each message
+        // is enough to identify the overall delivery order.
         self.order = (self.order ^ (from as u64 + 1)).wrapping_mul(0x0000_0100_0000_01b3);
         self.delivered += 1;
         self.bytes += message.len() as u64;

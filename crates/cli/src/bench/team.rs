@@ -178,7 +178,8 @@ fn spec(a: &TeamArgs, peer: Peer) -> Result<TeamSpec, Failure> {
             define.push(format!("TCP.port_range={}", a.nodes));
         }
         (Transport::Udp, _) => {
-            // Avoid other users of the preset's multicast group on this machine.
+            // Use a multicast port derived from the process id, so that the workers do not receive
+            // the traffic of other programs on this machine that use the preset's multicast group.
             let port = 20_000 + std::process::id() % 10_000;
             define.push("UDP.bind_addr=127.0.0.1".to_owned());
             define.push(format!("UDP.mcast_port={port}"));

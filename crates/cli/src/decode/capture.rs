@@ -138,7 +138,9 @@ fn packet(
         PcapBlockOwned::LegacyHeader(h) => {
             let nanoseconds = h.is_nanosecond_precision();
             let per_second = if nanoseconds { 1_000_000_000 } else { 1_000_000 };
-            // The upper bits describe trailing checksums, which the packet lengths exclude.
+            // Only the lower 16 bits are the link type. The upper bits describe a checksum at the
+            // end of each packet, which can be ignored because the packet's own length fields
+            // exclude it.
             let link = h.network.0 & 0xffff;
             interfaces.push(Interface { link, offset: 0, per_second, snaplen: usize::MAX });
         }
@@ -170,7 +172,8 @@ fn packet(
         PcapBlockOwned::NG(Block::SimplePacket(p)) => {
             let i = interface(interfaces, 0)?;
             *number += 1;
-            // The block pads its data and records only the length before truncation.
+            // The block pads its data and does not record the captured length. Derive that length
+            // from the original length and the interface's snapshot length to remove the padding.
             let original = p.origlen as usize;
             let data = &p.data[..p.data.len().min(original).min(i.snaplen)];
             each(Captured { number: *number, time: None, link: i.link, data, original });

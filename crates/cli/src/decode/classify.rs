@@ -118,8 +118,8 @@ fn other_version(bytes: &Bytes) -> Option<Frame> {
     patched.extend_from_slice(&Version::CURRENT.0.to_be_bytes());
     patched.extend_from_slice(&bytes[2..]);
     let mut frame = Frame::decode(patched.into()).ok()?;
-    // Any two bytes pass as a version, so treat a message without headers or source as a false
-    // match.
+    // The version was overwritten, so unrelated data may have decoded by chance. Accept the packet
+    // only if it has messages and each of them has a source and at least one header.
     let real = |m: &Message| m.src.is_some() && !m.headers.is_empty();
     let real = !frame.messages().is_empty() && frame.messages().iter().all(real);
     frame.version = version;

@@ -74,8 +74,8 @@ pub(crate) struct Network {
     fragments: BTreeMap<FragmentKey, Reassembly>,
 }
 
-/// Maximum number of incomplete datagrams. More indicate a lossy capture, and pending ones are
-/// evicted.
+/// Maximum number of incomplete datagrams kept for reassembly. Reaching it indicates that the
+/// capture lost fragments; one incomplete datagram is then evicted for each new one.
 const MAX_WAITING: usize = 4096;
 
 impl Network {

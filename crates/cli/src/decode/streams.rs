@@ -12,8 +12,9 @@ use std::collections::HashMap;
 
 /// Maximum frame size in bytes; a greater length indicates corruption.
 pub(crate) const MAX_FRAME: usize = 1 << 30;
-/// Maximum number of out-of-order bytes buffered per direction. JGroups' TCP windows are smaller,
-/// so a segment that is still missing at this point was not captured.
+/// Maximum number of out-of-order bytes buffered per direction. The TCP windows of JGroups
+/// connections are smaller, so once this many bytes follow a gap, the peer must have received the
+/// missing segment and the capture missed it. The gap is then skipped.
 const MAX_WAITING: usize = 16 << 20;
 /// Maximum length of text on the diagnostics port, in bytes.
 const MAX_TEXT: usize = 1 << 20;

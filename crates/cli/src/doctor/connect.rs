@@ -53,8 +53,9 @@ fn probe_one(to: SocketAddr, own: IpAddr, cluster: &str, time: Duration) -> Outc
         Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Outcome::Refused,
         Err(_) => return Outcome::Unreachable,
     };
-    // Members respond on the requester's connection, which they identify by the advertised address.
-    // The local port makes that address unique.
+    // A member sends its response over the connection that it associates with the address
+    // advertised in the handshake. Advertising this connection's local port makes that address
+    // unique, so the response arrives here.
     let Ok(local) = stream.local_addr() else { return Outcome::Unresponsive };
     let physical = SocketAddr::new(own, local.port());
     let requester = Requester::new(physical, cluster, ProtId::TCPPING);

@@ -25,7 +25,8 @@ pub(crate) fn bind(
         }
     };
     let mut found = Vec::new();
-    // A literal address is selected without checking that this host has it.
+    // `bind_choice` accepts a literal IP address without checking that this host has it, so try to
+    // bind to the address.
     match UdpSocket::bind((choice.ip, 0)) {
         Ok(_) => found.push(Finding::new(Kind::Ok, "bind", choice.to_string())),
         Err(e) => {

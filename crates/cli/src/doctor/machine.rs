@@ -21,8 +21,9 @@ const MAX_DRIFT: Duration = Duration::from_millis(100);
 /// member's responses to failure detection.
 const MAX_WAKE_LATENCY: Duration = Duration::from_millis(50);
 
-/// Sends a packet to each local port that a member would use. Reading the filter rules requires
-/// privileges, so this tests them instead, and only for traffic from this host.
+/// Checks for packet filtering by sending a packet to each local port that a member would use. The
+/// filter rules cannot be read without privileges, so this tests their effect instead. The test
+/// covers only traffic that originates on this host.
 pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -> Finding {
     let ip = choice.ip;
     let mut ports = Vec::new();

@@ -102,7 +102,7 @@ pub(crate) fn listen(
     let mut buffer = vec![0; 70_000];
     while Instant::now() < end {
         if cluster.is_some() && Instant::now() >= next_request {
-            // A failed send is reported as the absence of responses.
+            // Ignore a send error: no member will respond, and the caller reports that.
             let _ = pair.sender.send_to(&requester.request(None), group);
             next_request += DISCOVERY_INTERVAL;
         }

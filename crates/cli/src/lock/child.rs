@@ -74,8 +74,9 @@ impl Child {
         status.map(Exit::of).map_err(|e| Failure::run(format!("cannot wait for the command: {e}")))
     }
 
-    /// Forwards a signal, identified by its exit code. A SIGINT from the terminal has already
-    /// reached the command and is not forwarded.
+    /// Forwards a signal to the command. `code` is the shell exit code of the signal: 130 for
+    /// SIGINT, otherwise SIGTERM. SIGINT is not forwarded if the command is in the terminal's
+    /// foreground group, because the terminal has already sent it to the command.
     pub(super) fn forward_signal(&self, code: u8) {
         match code {
             130 if self.is_group => self.signal(Signal::INT),

@@ -23,7 +23,7 @@ async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let s = &a.shared;
     let (ch, events) = join::join_on_top(&s.cluster, &s.join, "LOCK").await?;
-    // Signals to senders that this member does not receive messages.
+    // Dropping the event stream signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {
         code = async {

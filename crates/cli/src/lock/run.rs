@@ -31,7 +31,7 @@ pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
         code = signals.next() => return Ok(code),
     };
     let (ch, events) = joined.map_err(not_connected)?;
-    // Signals to senders that this member does not receive messages.
+    // Dropping the event stream signals to senders that this member does not receive messages.
     drop(events);
     let acquired = tokio::select! {
         acquired = async {

@@ -26,7 +26,8 @@ use tokio::time::{Instant, timeout_at};
 /// The largest number of events that are written together.
 const BATCH: usize = 256;
 
-/// How long to stay in the group at the end, so that the last acknowledgements precede the leave.
+/// Minimum time to stay in the group at the end, so that senders receive the last acknowledgements
+/// before this member leaves.
 const MIN_LINGER: Duration = Duration::from_millis(300);
 
 /// How long to stay after the last `--count` message if a sender has yet to request confirmation.
@@ -53,8 +54,8 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
         first_message: None,
     };
     let outcome = receiver.run().await;
-    // `receiver` outlives the leave: dropping its `Events` earlier would tell senders that this
-    // member never wanted their messages.
+    // Keep `receiver` alive until the member has left. Dropping its `Events` earlier would report
+    // to senders that this member does not receive messages at all.
     if let Err(e) = ch.close().await {
         tracing::warn!("did not leave the group cleanly: {e}");
     }
@@ -84,7 +85,8 @@ struct Receiver<'a> {
     printer: Printer,
     stop: Stop,
     totals: BTreeMap<Address, Totals>,
-    /// Senders that have not requested confirmation since their last message.
+    /// Senders that have not yet sent a confirmation request (which asks this member to acknowledge
+    /// all their earlier messages) since their last data message.
     unconfirmed: BTreeSet<Address>,
     first_message: Option<Instant>,
 }
@@ -143,7 +145,9 @@ impl Receiver<'_> {
         Ok(None)
     }
 
-    /// Adds a message to the output and returns its size, unless it is not data.
+    /// Adds a message to the output and returns its payload size in bytes. Returns `None` for a
+    /// message that is not output: a confirmation request or probe, a message without a source, or
+    /// this member's own message without `--own`.
     fn accept(&mut self, message: &Message) -> Option<usize> {
         let sender = message.source().filter(|s| self.args.own || *s != self.ch.address())?;
         if confirmation::is_request(message) {
@@ -199,7 +203,7 @@ impl Receiver<'_> {
                 Ok(Some(_)) => {}
                 Ok(None) | Err(_) => return,
             }
-            // `timeout_at` never expires while events are ready.
+            // `timeout_at` never expires while events are ready, so check the deadline explicitly.
             if Instant::now() >= until {
                 return;
             }

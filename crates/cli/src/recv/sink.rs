@@ -20,7 +20,8 @@ impl Sink {
         Self::new(path.display().to_string(), std::fs::File::create(path))
     }
 
-    /// Writes to a duplicate of `stream`, so that a blocked write holds no lock of the process.
+    /// Creates a sink that writes to a duplicate of the file descriptor of `stream`. A blocked
+    /// write then does not hold the standard library's process-wide lock on stdout or stderr.
     pub(super) fn duplicate(name: &str, stream: impl AsFd) -> io::Result<Self> {
         Self::new(name.to_owned(), stream.as_fd().try_clone_to_owned().map(Into::into))
     }

@@ -30,8 +30,9 @@ pub(super) struct Stop {
 impl Stop {
     /// Starts listening for signals.
     pub(super) fn new() -> Result<Self, Failure> {
-        // A log line can block any thread that writes to standard error, so the second signal is
-        // handled by a task that writes nothing.
+        // Force an exit on a second signal, or `EXIT_DEADLINE` after the first. Any task that logs
+        // can block on a full standard error, so this is done by a separate task that writes
+        // nothing.
         let mut signals = Signals::new()?;
         tokio::spawn(async move {
             let first = signals.next().await;

@@ -23,7 +23,8 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let input = Input::open(args)?;
     let (ch, events) = join::join(&args.cluster, &args.join).await?;
-    // Signals to other senders that this member does not receive messages.
+    // Dropping the event stream signals to other senders that this member does not receive
+    // messages.
     drop(events);
     let send_and_report = async {
         let summary = transfer(args, input, &ch).await?;
@@ -58,7 +59,8 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
                 totals.add(&payload);
             }
             Err(SendError::NotMember(_)) => {
-                // The only recipient is gone. Counting the message makes the tracker report that.
+                // The only recipient is no longer a member. Count the message as sent, so that the
+                // tracker reports that the recipient left without confirming all messages.
                 tracker.message_sent();
                 break;
             }

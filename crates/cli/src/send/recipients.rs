@@ -111,7 +111,8 @@ impl Recipients {
         recipient.role = match (recipient.role, response) {
             (Role::Unknown | Role::Receiver, Response::Acknowledged(_)) => Role::Receiver,
             (Role::Unknown | Role::NotReceiving, Response::NotReceiving) => Role::NotReceiving,
-            // Includes a receiver that stopped receiving part of the way through.
+            // Any other combination is a failure, including a member that first acknowledged
+            // messages and later responded that it does not receive them.
             _ => Role::Failed,
         };
         if let Response::Acknowledged(covered) = response
@@ -136,7 +137,8 @@ impl Recipient {
             (Role::Failed, _) => Status::Failed,
             _ if self.confirmed == Some(sent) && joined_late => Status::JoinedLate,
             _ if self.confirmed == Some(sent) => Status::Confirmed,
-            // A short-lived command such as `rgroups view` that never acted as a receiver.
+            // Omit a member that joined and left during the transfer without ever responding. It is
+            // assumed to be a short-lived command such as `rgroups view`, not a receiver.
             (Role::Unknown, Presence::Left) if self.joined_after.is_some() => return None,
             (_, Presence::Left | Presence::Returned) => Status::Left,
             (_, Presence::Member) => Status::TimedOut,

@@ -26,7 +26,8 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time to delay the first message while waiting for responses to the probes.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
 
-/// No further idle confirmations are requested while this many requests are outstanding.
+/// Maximum number of outstanding requests. At this limit, a pause in the input does not trigger
+/// another confirmation request.
 const MAX_PENDING: usize = 32;
 
 /// The result of a transfer for one member.
@@ -60,7 +61,7 @@ impl Tracker {
             ch: ch.clone(),
             to,
             timeout: args.confirm,
-            /// Whether the input is standard input, which may pause between messages.
+            // Whether the input is standard input, which may pause between messages.
             input_can_idle: matches!(input, Input::Lines(_)),
             sent: Arc::clone(&sent),
             views,
@@ -103,15 +104,18 @@ struct Task {
     /// The last view that was applied to `recipients`.
     view: View,
     recipients: Recipients,
-    /// The channel forgets the names of former members, but the report needs them.
+    /// The names of all members seen so far. The channel forgets the names of former members, but
+    /// the report needs them.
     names: BTreeMap<Address, String>,
-    /// Requests are never cancelled: any of them may carry the report of a failed message.
+    /// The outstanding confirmation requests and probes. They are never cancelled, because the
+    /// response to any of them may report that a member failed to process a message.
     pending: JoinSet<Reply>,
 }
 
 impl Task {
-    /// Waits for each member to respond to its probe or leave. Without this, another sender that is
-    /// just leaving would be reported as a lost receiver.
+    /// Probes the members before the first message is sent, and waits up to `PROBE_WAIT` for each
+    /// to respond or leave. Without this, another `send` process that is just leaving would be
+    /// reported as a receiver that left without confirming.
     async fn identify_receivers(&mut self, args: &SendArgs) -> Result<(), Failure> {
         self.remember_names();
         loop {
@@ -155,7 +159,8 @@ impl Task {
                     self.apply_latest_view(sending);
                 }
                 Some(reply) = self.pending.join_next() => {
-                    // A reply must be judged against every view that preceded it.
+                    // Apply the latest view first: an acknowledgement must not count if the member
+                    // was excluded and merged back before it sent the acknowledgement.
                     self.apply_latest_view(sending);
                     self.apply_reply(reply.map_err(|e| Failure::run(format!("cannot confirm delivery: {e}")))?)?;
                 }
@@ -174,15 +179,16 @@ impl Task {
         self.sent.load(Ordering::Acquire)
     }
 
-    /// Returns the number of messages that the request covers.
+    /// Sends a confirmation request, and returns the number of messages that it covers.
     fn request_confirmation(&mut self) -> u64 {
         let sent = self.sent();
         self.spawn(confirmation::request(self.to), Some(sent));
         sent
     }
 
-    /// Asks whether `member` receives messages, because it cannot be asked once it has left.
-    /// JGroups members always receive.
+    /// Asks whether `member` receives messages. This is done as soon as the member is known,
+    /// because it cannot be asked once it has left. JGroups members always receive, so they are not
+    /// asked.
     fn probe(&mut self, member: Address) {
         if member.is_rgroups() {
             self.spawn(confirmation::probe(member), None);
@@ -219,7 +225,8 @@ impl Task {
     fn apply_reply(&mut self, (covers, outcome): Reply) -> Result<(), Failure> {
         let outcome = match outcome {
             Ok(outcome) => outcome,
-            // The view that removes this member reports its departure.
+            // The recipient is no longer a member. This is not an error here, because its departure
+            // is recorded when the view without it is applied.
             Err(SendError::NotMember(_)) => return Ok(()),
             Err(e) => return Err(Failure::run(format!("cannot confirm delivery: {e}"))),
         };

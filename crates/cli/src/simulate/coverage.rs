@@ -1,6 +1,11 @@
-//! Reports the coverage of a set of seeds. Each cell of the coverage tables counts one situation: a
-//! fate of a message kind in transit (such as dropped or duplicated), an outcome of a wait, or a
-//! pair of membership changes in sequence or at once.
+//! Reports which situations a set of simulation seeds exercised.
+//!
+//! Each cell of the coverage tables counts how often one situation occurred. There are three
+//! tables:
+//!
+//! - what the simulated network did to each kind of message, such as dropping or duplicating it;
+//! - how each kind of wait in the protocols ended;
+//! - which pairs of membership changes occurred one after the other or at the same time.
 
 use super::output;
 use rgroups_sim::coverage::{Change, Coverage, Fate, Order, Row};

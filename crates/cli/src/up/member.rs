@@ -58,11 +58,12 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
                 },
                 None => break,
             },
-            // The terminal signals all processes; wait for the parent's instruction to leave.
+            // Ctrl-C in a terminal signals the parent and all members. Only record the exit code
+            // here, and leave when the parent sends the instruction to do so.
             c = signals.next() => code = c,
         }
     }
-    work.await.map_err(|e| Failure::run(format!("the member's task failed: {e}")))?;
+    work.await.map_err(|e| Failure::run(format!("the member stopped unexpectedly: {e}")))?;
     Ok(if code == 130 { 0 } else { code })
 }
 

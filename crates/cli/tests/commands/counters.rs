@@ -25,7 +25,7 @@ const STACKS: [&str; 2] = [
      <pbcast.STATE/>",
 ];
 
-/// Layers with the same metrics as a sibling in `STACKS`.
+/// Layers that `STACKS` omits because it contains an alternative layer with the same metrics.
 const LAYERS_WITH_SAME_METRICS: &[&str] =
     &["SHARED_LOOPBACK", "SHARED_LOOPBACK_PING", "MPING", "VERIFY_SUSPECT", "STATE_SOCK"];
 

@@ -272,7 +272,8 @@ fn tcp_members_are_distinguished_from_other_programs() {
 /// Runs `doctor` in a new network namespace that `setup` prepares. Prints a notice and returns
 /// `None` if namespaces are not permitted.
 fn in_network(setup: &str, args: &[&str]) -> Option<Ended> {
-    // /sys describes the network namespace in which it was mounted.
+    // Mount sysfs again, because /sys lists the interfaces of the network namespace in which it was
+    // mounted, not those of the new namespace.
     let script = format!(
         "set -e; mount -t sysfs none /sys || true; ip link set lo up; {setup}; exec \"$@\""
     );
@@ -317,7 +318,7 @@ fn doctor_detects_a_network_without_multicast() {
     assert_eq!(ended.code, Some(6));
 }
 
-/// Uses a `prohibit` routing rule, which needs no packet filter.
+/// Blocks the port with a `prohibit` routing rule, so that the test needs no packet filter.
 #[test]
 fn blocked_port_is_detected() {
     let setup = format!(

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Excludes a stopped member, and merges it back, within seconds.
+/// Settings with which the group excludes a stopped member, and merges it back, within seconds.
 const FAST: [&str; 4] = [
     "-DFD_ALL3.timeout=5s",
     "-DFD_ALL3.interval=500ms",
@@ -301,7 +301,8 @@ fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = Redirected::recv(&net, Stdio::piped());
     wait_for_size(&mut b, 2);
-    // Far more than a pipe holds, but within the flow control credit.
+    // Send 1 MB: far more than a pipe holds, but less than the flow control credit, so the sender
+    // does not block.
     let a = net.start("send", "A", &["--members", "3", "--count", "1000", "--size", "1000"]);
     for _ in 0..1000 {
         next_message(&mut b);

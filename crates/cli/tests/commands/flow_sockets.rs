@@ -79,9 +79,9 @@ impl Load {
         (self.bytes - self.credits) as f64 / RATE as f64
     }
 
-    /// Returns the memory bound of a process in bytes. Each member accounts for the credit granted
-    /// in both directions and pools, plus the messages retained until they are stable. Credit comes
-    /// on top of the memory budget.
+    /// Returns the memory bound of a process in bytes: the base memory and one message, plus for
+    /// each member twice the credit (multicast and unicast) and the messages retained until they
+    /// are stable. The credit is added because the memory budget does not include it.
     fn memory_limit(&self, members: u64) -> u64 {
         BASE_MEMORY + MESSAGE + members * (2 * self.credits + STABLE_BYTES)
     }
@@ -243,7 +243,8 @@ fn tcp_connections_that_break_lose_nothing() {
     for i in 0..messages {
         block_on(a.send(Message::multicast(i.to_be_bytes().to_vec()))).expect("sent");
         if i % (messages / 50) == 7 {
-            // Blocking drops traffic silently. After healing, the streams have gaps and are reset.
+            // Blocking silently drops the traffic between A and B. That leaves a gap in the TCP
+            // byte stream, so the connection is reset after healing.
             a.admin().block([addresses[1]]);
             std::thread::sleep(Duration::from_millis(1));
             a.admin().heal();

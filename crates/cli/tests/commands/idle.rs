@@ -16,7 +16,8 @@ fn ticks(p: &Proc) -> Option<u64> {
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
 }
 
-/// Measures for 20 s by default, which allows four ticks. `RGROUPS_IDLE_SECONDS` sets the duration.
+/// Measures for 20 s by default, in which `MAX_CPU_SHARE` allows a member four clock ticks (40 ms)
+/// of CPU time. `RGROUPS_IDLE_SECONDS` sets the duration.
 fn idle_members_sleep(net: &Net) {
     let seconds = std::env::var("RGROUPS_IDLE_SECONDS").ok().and_then(|s| s.parse().ok());
     let duration = Duration::from_secs(seconds.unwrap_or(20));

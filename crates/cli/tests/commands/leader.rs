@@ -41,7 +41,7 @@ fn no_leader_without_a_quorum() {
     let net = Net::udp();
     let file = std::env::temp_dir().join(format!("rgroups-leader-{}.toml", std::process::id()));
     let shown = common::run(&["config", "show", "-c", "udp", "--to", "toml"]).stdout;
-    // Directly above GMS.
+    // Insert PRIMARY before MFC, which places it directly above GMS.
     let above = "[[stack]]\nprotocol = \"MFC\"";
     let primary = format!("[[stack]]\nprotocol = \"PRIMARY\"\nquorum = 2\n\n{above}");
     std::fs::write(&file, shown.join("\n").replacen(above, &primary, 1)).expect("writable");

@@ -51,7 +51,7 @@ impl Drop for Dir {
     }
 }
 
-/// Writes a state in which each 8-byte word encodes its index and `provider`.
+/// Writes a state file in which each 8-byte word encodes its index and `provider`.
 fn write(file: &Path, provider: u64) {
     write_part(File::create(file).expect("created"), provider, size());
 }
@@ -152,7 +152,8 @@ fn needs_little_memory(protocol: &str) {
     let began = c.find(TIMEOUT, |v| v["type"] == "state_begins").0;
     let before_c = memory(c.id()).expect("the process is running");
     let at_c = MemorySampler::new(c.id());
-    // The state is fed only now, so that C cannot finish before sampling starts.
+    // Write the state into the provider's FIFO only now, so that C cannot finish the transfer
+    // before memory sampling starts.
     let mut state = File::open(&original).expect("the file exists");
     thread::spawn(move || std::io::copy(&mut state, &mut open));
     let ended = c.end(transfer_timeout());

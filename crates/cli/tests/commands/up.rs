@@ -156,7 +156,8 @@ fn a_signal_to_the_parent_makes_every_member_leave() {
     assert_eq!(clean, 2, "{ended:?}");
 }
 
-/// The paused member's left neighbour is killed meanwhile, so another member starts to monitor it.
+/// While C is paused, the test kills B, which monitors C for failures. A takes over monitoring C
+/// and must not suspect it.
 #[test]
 fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     let mut up = Up::start(&Net::tcp(), "pause", &["-D", "FD_ALL3.timeout=10m"]);

@@ -25,7 +25,8 @@ fn incompatible_version_warns_once_per_peer() {
     let mut packet = forge::multicast("demo", b"text");
     packet[..2].copy_from_slice(&[0x29, 0x00]);
     multicast(&net, &packet, 100);
-    // The loopback of this message arrives after the forged packets.
+    // This message loops back to the member after the forged packets, so its delivery shows that
+    // the member has processed them.
     a.write("after");
     a.find(TIMEOUT, |v| v["type"] == "message");
     a.close_input();

@@ -14,8 +14,9 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 const MESSAGES: u64 = 5_000;
 const SIZE: u64 = 4_000;
 
-/// JGroups waits for `max_block_time` (500 ms) before it requests credit. If the sender runs out
-/// before the rgroups receiver's threshold, it waits once, and the receiver then adapts.
+/// A JGroups sender waits for `max_block_time` (500 ms) before it requests credit. With less credit
+/// than the rgroups receiver assumes, it runs out before the receiver's threshold for granting more
+/// is reached. It stalls once, and the receiver then adapts its threshold to the sender.
 #[test]
 fn java_sender_with_less_credit_stalls_only_initially() {
     for transport in ["udp", "tcp"] {
@@ -29,8 +30,9 @@ fn java_sender_with_less_credit_stalls_only_initially() {
     }
 }
 
-/// A JGroups receiver never adapts its threshold, but grants whatever is requested. The rgroups
-/// sender requests credit as soon as it blocks.
+/// A JGroups receiver never adapts its threshold for granting credit to a sender with less credit,
+/// but it grants whatever is requested. The rgroups sender avoids repeated stalls by requesting
+/// credit as soon as it blocks.
 #[test]
 fn rust_sender_with_less_credit_stalls_only_initially() {
     for transport in ["udp", "tcp"] {

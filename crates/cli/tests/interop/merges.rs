@@ -207,9 +207,12 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Checks the views and deliveries of the round. Returns how many unicasts to a receiver
-    /// outside the sender's view were delivered at Java and at Rust members. Only Java members send
-    /// them, because JGroups keeps its connections.
+    /// Checks the views and deliveries of the round.
+    ///
+    /// Returns how many unicasts were delivered although their receiver was outside the sender's
+    /// view when they were sent: first the count at Java receivers, then that at Rust receivers.
+    /// Such unicasts may come only from Java senders, because JGroups keeps its connections to
+    /// former members.
     fn check(&self, merged: &[String]) -> [u64; 2] {
         let (mut resume_seqnos, mut late) = (BTreeMap::new(), [0; 2]);
         for (i, m) in self.members.iter().enumerate() {

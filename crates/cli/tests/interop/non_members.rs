@@ -47,8 +47,9 @@ fn take_over_port(dying: &Peer, successor: &Peer, world: &World) {
     successor.expect_any(&format!("physical address=127.0.0.1:{}", world.port + 2), TIMEOUT);
 }
 
-/// Runs a Rust-only group next to the same non-members. The group uses reference digests in STABLE,
-/// repairs the last multicasts of the crashed member, and transfers state in chunks.
+/// Runs a Rust-only group next to the same non-members, to exercise the rgroups wire extensions.
+/// The group uses reference digests (digests without member addresses) in STABLE, repairs the last
+/// multicasts of the crashed member, and transfers state in chunks.
 fn run_rust_only(transport: &'static str) {
     let Some(world) = World::new(transport) else { return };
     let often = ["STABLE.desired_avg_gossip=200", "STABLE.max_bytes=20000", "states=STATE"];
@@ -61,7 +62,8 @@ fn run_rust_only(transport: &'static str) {
     first.send_line("steady 5 3000 R2 R3");
     second.send_line("steady 5 3000 R1 R3");
     std::thread::sleep(Duration::from_secs(3));
-    // Requesters advertise their capacity, both to the member that crashes and to a surviving one.
+    // Start state transfers from both the member that will crash and a surviving one. In these
+    // transfers, the requester advertises to the provider how much data it can accept.
     for m in [&first, &dying] {
         m.request("state 40000000");
     }

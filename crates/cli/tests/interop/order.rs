@@ -167,8 +167,10 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
     ));
 }
 
-/// The sequencer's last message reaches only the Rust members. The Java member forwards it again,
-/// but by then the next sequencer has ordered a message of its own.
+/// The sequencer's last ordered message, which comes from the Java member, reaches only the Rust
+/// members. The Java member forwards that message to the next sequencer, which by then has ordered
+/// a message of its own. Java and Rust members therefore deliver the two messages in different
+/// orders, and the Rust members must report this.
 #[test]
 fn tail_missed_by_java_is_reordered_and_reported() {
     let Some(world) = World::new("tcp") else { return };
@@ -186,8 +188,9 @@ fn tail_missed_by_java_is_reordered_and_reported() {
     assert_failover_orders(&members, ["J2", "R1"], ["R1", "J2"]);
 }
 
-/// The sequencer's last messages reach only the Java member. It discards delivered messages, and
-/// JGroups has no request for its delivery order, so no other member can reproduce that order.
+/// The sequencer's last messages reach only the Java member. That member discards delivered
+/// messages, and JGroups offers no way to ask for its delivery order. The Rust members therefore
+/// cannot reproduce that order: they deliver in a different one and must report this.
 #[test]
 fn tail_only_at_java_is_reordered_and_reported() {
     let Some(world) = World::new("tcp") else { return };
@@ -203,7 +206,8 @@ fn tail_only_at_java_is_reordered_and_reported() {
     assert_failover_orders(&members, ["R1", "R2"], ["R2", "R1"]);
 }
 
-/// Kills the sequencer and checks the order of senders at each survivor, and the event.
+/// Kills the sequencer. Checks that each survivor delivers the senders' messages in the order
+/// `at_rust` or `at_java`, and that each Rust survivor reports `FlushIncomplete` for the sequencer.
 fn assert_failover_orders(members: &[Peer], at_rust: [&str; 2], at_java: [&str; 2]) {
     members[0].signal("-KILL");
     for m in &members[1..] {

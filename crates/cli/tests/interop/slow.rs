@@ -63,7 +63,8 @@ fn java_coordinator_keeps_a_non_consuming_rust_member() {
         let (_j, r, s) = three(&world);
         s.request("pause");
         r.send_line(LOAD);
-        // R repeats its request, but S responds to each verification by the coordinator.
+        // R keeps asking the coordinator to exclude S. S is not excluded, because it is running and
+        // responds each time the coordinator verifies the suspicion.
         assert!(!r.prints("^view 3", Duration::from_secs(12)), "S passes verification");
         s.send_line("resume");
         r.expect_line(&format!("^done {LOAD}"));

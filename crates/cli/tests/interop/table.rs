@@ -82,8 +82,8 @@ const CLOSING_TWICE: [(&str, &str, &str); 3] = [
     ("JGRP000030", STREAM_CLOSED, "a message was read while its connection was closed"),
 ];
 
-/// Java's SEQUENCER logs this error when a member forwards to it after installing the new view
-/// sooner. The sender retries.
+/// Java's SEQUENCER logs this error when a member forwards a message to the next sequencer before
+/// that sequencer has installed the new view. It is harmless, because the sender retries.
 const FORWARDED_EARLY: (&str, &str) =
     ("non-coord; dropping FORWARD", "a message reached the next sequencer before its view did");
 

@@ -31,7 +31,7 @@ struct Member {
 
 impl Member {
     fn start(world: &World, host: usize, name: String) -> Member {
-        // One of the five members is down at times.
+        // Divide the rate among four members, because one of the five is down during each restart.
         let each = rate() as f64 / (NAMES.len() - 1) as f64;
         let proc = Some(world.lean(host, &name, each));
         let (got, views) = (BTreeMap::new(), Vec::new());

@@ -115,7 +115,7 @@ fn no_retired_word_is_used() {
     }));
 }
 
-/// Comments name their subject, so these words are rare in them.
+/// Comments should name their subject, so the vague pronouns that this test counts must stay rare.
 #[test]
 fn who_what_and_nobody_stay_below_four_per_thousand_words() {
     let (mut words, mut vague) = (0, 0);

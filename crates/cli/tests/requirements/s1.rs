@@ -210,8 +210,9 @@ fn duplicate_acknowledgements_are_harmless() {
     assert_eq!(gauge(&c, "A", "RSVP", "pending_rsvp_requests"), 0);
 }
 
-/// With RSVP_NB the sender does not wait, but an id stays in use until all members have
-/// acknowledged it.
+/// With RSVP_NB the sender does not wait, but each message's RSVP request id stays in use until all
+/// members have acknowledged the message. At most half of the 14-bit id space may be in use;
+/// further messages wait in the admission layer.
 fn ids_in_use_stay_below_half_of_the_space() {
     let total = crate::amount(9_000, 70_000, "messages");
     let mut c = group_of(2, 28, StackPlan::udp().with("RSVP", "timeout", "1000000"));

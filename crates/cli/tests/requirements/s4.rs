@@ -195,7 +195,9 @@ fn failed_callback_is_reported_to_the_sender() {
         }
     }
     c.failing("C", false);
-    // The first of these sends covers the second failure, which has not been reported yet.
+    // C also failed to process the `OnContiguous` message above, which that level does not report.
+    // The next `OnDeliver` send covers all earlier messages and reports that failure; the one after
+    // it succeeds at all members.
     for (failed, acknowledged) in [(1, 2), (0, 3)] {
         let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);

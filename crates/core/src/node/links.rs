@@ -239,8 +239,9 @@ impl Links {
         let rejected = if reads_loser { None } else { rival.take() };
         self.arm(conn, now + LinkConfig::REJECTION_WINDOW);
         if let Some(rival) = rejected {
-            // Both connections are new, so the rule for simultaneous connections applies. A rival
-            // exists only if that rule favours the outgoing connection.
+            // The outgoing connection and the rival are both new, so the one opened by the higher
+            // address survives. That is the outgoing one: if the peer had the higher address, its
+            // connection would have been adopted instead of kept as a rival.
             self.forget(rival.conn);
             out.counters.rejected += 1;
             out.close_gracefully(rival.conn);
@@ -322,8 +323,9 @@ impl Links {
         }
     }
 
-    /// Returns whether `conn` is a rival that is rejected if the outgoing connection succeeds. The
-    /// peer then retransmits its frames, so reading them now would duplicate unreliable messages.
+    /// Returns whether `conn` is a rival that is rejected if the outgoing connection succeeds. Such
+    /// a connection must not be read yet: after a rejection the peer retransmits its frames, so
+    /// unreliable messages would be delivered twice.
     fn may_be_rejected(&self, peer: SocketAddr, conn: ConnId) -> bool {
         let state = self.peers.get(&peer).map(|p| &p.state);
         !self.reads_losing_connection()
@@ -391,7 +393,8 @@ impl Links {
         };
         let is_lower = IpAddress::from(self.own) < IpAddress::from(peer);
         match (link.origin, new.origin) {
-            // Handshakes may arrive in a different order than the connections were opened.
+            // The new connection was accepted before the current one, and only its handshake
+            // arrived later. The current connection is the newer one, so it stays.
             (Origin::Incoming(old), Origin::Incoming(new)) if new < old => Verdict::Reject,
             (Origin::Incoming(_), _) => Verdict::Adopt,
             (Origin::Outgoing, _) if is_lower => Verdict::Adopt,
@@ -405,9 +408,9 @@ impl Links {
     /// Returns whether the losing one of two simultaneous connections is read until the peer closes
     /// it.
     ///
-    /// FD_SOCK2 must read it: JGroups does not repeat the request that it sends there, and would
-    /// suspect this member without a response. The transport does not read it, because all its
-    /// frames are retransmitted.
+    /// FD_SOCK2 must read it: a JGroups peer does not repeat a request that it sent on the losing
+    /// connection, and would suspect this member if it got no response. The transport does not read
+    /// it, because the peer retransmits all frames of that connection.
     fn reads_losing_connection(&self) -> bool {
         match self.port {
             Port::Transport => false,

@@ -72,8 +72,10 @@ enum TransportIo {
     Mesh(Mesh),
 }
 
-/// The maximum number of times per turn that layers can react to immediate stream events. Remaining
-/// output waits for the next turn.
+/// The maximum number of rounds in `Node::end_turn`. A layer's operation on its TCP connections can
+/// produce an event immediately, such as a failed connect, and the layer may react with another
+/// operation, which takes another round. Output that remains after the last round waits for the
+/// next turn.
 const MAX_ROUNDS_PER_TURN: usize = 16;
 
 impl Node {
@@ -177,8 +179,9 @@ impl Node {
         }
     }
 
-    /// Fires the timers that are due. Set `input_left` if received input is still queued; this
-    /// defers the timers of failure detection and of connections.
+    /// Fires the timers that are due. Set `input_left` if received input is still queued. This
+    /// defers the timers of failure detection and of connections, because the queued input may show
+    /// that a peer is alive.
     pub fn advance(&mut self, now: Time, input_left: bool) {
         if !input_left {
             if let TransportIo::Mesh(mesh) = &mut self.io {

@@ -1,9 +1,10 @@
-//! Admits messages before the stack has seen them.
+//! Send windows, with which a driver accepts messages for sending without waiting for the stack.
 //!
-//! After each turn (one event-loop iteration) a driver publishes, per queue, how many bytes flow
-//! control would pass at once. A message that fits is admitted on the sender's thread, and its send
-//! completes immediately. The stack cannot report a later refusal of such a message, so the windows
-//! leave no reason for one.
+//! After each turn (one event-loop iteration), a driver publishes a window for each queue: the
+//! number of bytes that flow control would let through immediately. A message that fits in the
+//! window is admitted on the sender's thread, and its send completes immediately. If the stack
+//! later refused such a message, the sender could not be notified, so a window admits only messages
+//! that the stack has no reason to refuse.
 //!
 //! A message that does not fit is submitted as an operation and waits for its result. Later
 //! messages of its queue wait behind it, which preserves the order of submission.
@@ -18,8 +19,8 @@ use alloc::collections::BTreeMap;
 /// The window of a queue without flow control, in bytes per turn.
 const UNLIMITED: u64 = 8_000_000;
 
-/// Returns the most that flow control charges for a payload of `len` bytes. The minimum charge
-/// bounds the number of small messages.
+/// Returns the most credit, in bytes, that flow control charges for a payload of `len` bytes. Every
+/// message costs at least `LEAST_COST`, so that a window also limits the number of small messages.
 #[inline]
 #[must_use]
 pub fn send_cost(len: usize) -> u64 {
@@ -48,7 +49,8 @@ struct Window {
     waiting: u32,
     /// The upper bound of `available`.
     max: u64,
-    /// Whether the stack holds messages above flow control, including those that need no credit.
+    /// Whether the stack currently stops this queue's messages before they reach flow control. Even
+    /// messages that need no credit then have to wait.
     held: bool,
     /// The member whose credit limits `available`, if known.
     limited_by: Option<Uuid>,
@@ -61,8 +63,8 @@ pub struct WindowUpdate {
     pub queue: QueueId,
     /// Its capacity; `None` if the stack has no flow control.
     pub capacity: Option<SendCapacity>,
-    /// Whether the destination is in the view. If not, nothing is admitted, so that every sender
-    /// sees the refusal.
+    /// Whether the destination is in the view. If not, the window admits nothing, so that every
+    /// send goes to the stack and its sender receives the stack's refusal.
     pub reachable: bool,
     /// The most credit that the queue can have in this view, in bytes.
     pub max: u64,
@@ -78,8 +80,9 @@ pub struct SendWindows {
 }
 
 impl SendWindows {
-    /// Takes `cost` bytes from a window. With `oversize`, a message that is larger than the window
-    /// can ever be takes all that is left.
+    /// Takes `cost` bytes from the window of `queue`. If `oversize` is set, a message that exceeds
+    /// the window's maximum size, and so could never fit, is admitted as long as the window is not
+    /// empty. It uses up the rest of the window.
     ///
     /// # Errors
     ///
@@ -194,8 +197,8 @@ impl Node {
     }
 
     /// Returns the capacity of the queue to `dest` (`None`: multicasts), or `None` if it is
-    /// unlimited. Messages with a total cost of up to `credit` may be submitted without an
-    /// operation.
+    /// unlimited. Messages with a total cost of up to `credit` will not have to wait, so the driver
+    /// may submit them without an operation that reports their result.
     #[must_use]
     pub fn send_capacity(&self, dest: Option<Uuid>) -> Option<SendCapacity> {
         let stack = self.stack();
@@ -211,7 +214,8 @@ impl Node {
         if let (None, Some(capacity)) = (dest, &mut capacity)
             && self.ordered_first_hop().is_some()
         {
-            // SEQUENCER can queue more than flow control below it can ever admit at once.
+            // SEQUENCER reports the free space of its own queue, which can exceed the maximum
+            // credit of the flow control below it. Report no more than that maximum.
             capacity.credit = capacity.credit.min(self.max_send_credit(None));
         }
         capacity
@@ -240,8 +244,9 @@ impl Node {
     }
 }
 
-/// Converts credit to payload bytes. Wrapping for total order adds up to 50% to the cost of a small
-/// message.
+/// Converts credit to the payload bytes that it is sure to cover with total order. SEQUENCER wraps
+/// each message in another one, which adds up to 50% to the cost of a small message, so only two
+/// thirds of the credit count.
 fn unwrapped(credit: u64) -> u64 {
     credit / 3 * 2
 }

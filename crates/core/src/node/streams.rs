@@ -66,8 +66,9 @@ impl Streams {
     }
 
     fn connect(&mut self, now: Time, conn: ConnId, to: SocketAddr, out: &mut Out) {
-        // If the peer is on this host, the port range that is searched includes this member's own
-        // port.
+        // FD_SOCK2 tries a range of ports to find a peer's listener. If the peer is on this host,
+        // the range includes this member's own port, which is reported as refused so that the
+        // search moves on.
         if self.links.is_own(to) {
             return self.emit(StreamEvent::Failed { conn, refused: true });
         }

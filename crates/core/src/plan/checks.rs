@@ -124,9 +124,9 @@ fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Checks that flow control is above GMS. GMS holds the messages of non-members, and flow control
-/// counts them when they are released. In the opposite order they would be counted while still
-/// held.
+/// Checks that flow control is above GMS. GMS buffers the messages of a non-member until a view
+/// includes that sender, and flow control must count them in the sender's account only when GMS
+/// releases them. Below GMS, it would count them while the sender is still a non-member.
 fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(gms) = specs.iter().position(|s| s.provides.contains(&Facility::Membership)) else {
         return;
@@ -141,8 +141,9 @@ fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanPr
     }
 }
 
-/// Checks the position of state transfer. A state must be fragmented and flow-controlled like any
-/// other message, and BARRIER serves only the layers above it.
+/// Checks that state transfer is above fragmentation, flow control, RSVP and BARRIER. The messages
+/// that carry a state must be fragmented and flow-controlled like any others, and only the layers
+/// above BARRIER can use it.
 fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::StateTransfer)) else {
         return;
@@ -162,9 +163,9 @@ fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Checks the position of total order. Flow control must be below it, because messages wait for
-/// credit both when forwarded and when ordered. RSVP, fragmentation and state transfer must be
-/// above it, to see the ordered messages.
+/// Checks the position of total order. Flow control must be below it, because a message must wait
+/// for credit both when its sender forwards it to the sequencer and when the sequencer multicasts
+/// it. RSVP, fragmentation and state transfer must be above it, to see the ordered messages.
 fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::TotalOrder)) else {
         return;
@@ -279,7 +280,8 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != "FRAG2");
     for name in unfragmented.filter(|name| udp && ["LOCK", "COUNTER"].contains(name)) {
         let what = format!(
-            "no FRAG2 below {name}: it stalls if all its names together do not fit in a datagram"
+            "no FRAG2 below {name}: it stalls once the names of all locks or counters in use \
+             exceed one datagram"
         );
         problems.push(PlanProblem::Doubtful { what });
     }
@@ -308,7 +310,8 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Checks that MERGE3 relies on multicast only if that reaches members of other views.
+/// Checks that MERGE3 is configured to multicast only if the transport's multicasts also reach
+/// members outside the current view. Otherwise partitions would never find each other.
 pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let Some(transport) = plan.transport() else { return };
     let multicast = value::<bool>(plan, "MERGE3", "multicast");
@@ -329,8 +332,9 @@ pub(super) fn overrides(protocol: &str, overridden: Vec<String>, problems: &mut 
     problems.extend(overridden.into_iter().map(warning));
 }
 
-/// Checks NAKACK4 and UNICAST4. Their windows need a capacity. Protocols that the windows make
-/// redundant are only warnings, because JGroups accepts them.
+/// Checks that the windows of NAKACK4 and UNICAST4 have a non-zero capacity, and that their other
+/// settings fit together. STABLE is redundant with NAKACK4, but causes only a warning, because
+/// JGroups accepts the combination.
 fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     for protocol in ["NAKACK4", "UNICAST4"] {
         let Some(capacity) = value::<u32>(plan, protocol, "capacity") else { continue };
@@ -366,7 +370,8 @@ fn check_times(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         problems.push(PlanProblem::BadSetting { what });
     }
     // A joining member waits for discovery for at most twice `join_timeout`, then considers it
-    // finished.
+    // finished. With a longer `join_wait`, it would proceed before discovery has reported its
+    // results.
     let join_timeout = value::<Duration>(plan, "GMS", "join_timeout");
     for discovery in plan.protocols.iter().map(ProtocolConfig::name) {
         let wait = value::<Duration>(plan, discovery, "join_wait");

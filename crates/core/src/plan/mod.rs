@@ -118,7 +118,8 @@ impl StackPlan {
     #[must_use]
     pub fn capabilities(&self) -> u32 {
         let all = self.protocols.iter().fold(0, |all, p| all | p.capabilities());
-        // With total order, a view must have one position in the order (decision 042).
+        // Total order implies view synchrony, because all members must install a view at the same
+        // position in the sequence of ordered messages (decision 042).
         let wanted = self.config::<GmsConfig>().is_some_and(|c| c.view_synchrony)
             || self.config::<SequencerConfig>().is_some();
         let retains_messages = all & capabilities::TAIL_REPAIR != 0;
@@ -249,9 +250,11 @@ impl StackPlan {
         }
     }
 
-    /// Returns the limit on this member's unstable multicasts, in bytes. It covers three STABLE
-    /// rounds (one complete, one in progress and one lost) and the data in flight. Returns 0, for
-    /// no limit, if `STABLE.max_bytes` is 0 or the plan has no STABLE.
+    /// Returns the limit, in bytes, on this member's multicasts that are not stable yet, that is,
+    /// not known to be delivered by all members. The limit allows for the data of three STABLE
+    /// rounds (one complete, one in progress and one lost), plus twice the multicast credit for
+    /// data in flight. Returns 0, for no limit, if `STABLE.max_bytes` is 0 or the plan has no
+    /// STABLE.
     fn own_limit(&self) -> u64 {
         let round = self.config::<StableConfig>().map_or(0, |c| c.max_bytes.0);
         let credits = self.config::<MfcConfig>().map_or(0, |c| c.max_credits.0);

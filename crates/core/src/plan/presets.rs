@@ -75,10 +75,10 @@ impl StackPlan {
     }
 }
 
-/// The values in which JGroups' stack files differ above discovery.
+/// The settings that differ between JGroups' stack files, for the protocols above discovery.
 struct Preset {
-    /// Whether one packet also reaches members of other views (MERGE3), and all members that miss
-    /// the same message (NAKACK2).
+    /// Whether the transport has true multicast. If so, MERGE3 multicasts to reach members of other
+    /// views, and NAKACK2 multicasts its retransmissions to reach all members that miss a message.
     multicast: bool,
     /// GMS.join_timeout, which is also the duration of discovery.
     join_timeout: Duration,

@@ -1,11 +1,12 @@
 //! BARRIER: the timeouts of state transfer.
 //!
-//! In JGroups this layer holds messages back from the application while a state is produced.
-//! rgroups does not need that: a member takes the cut (the seqnos that the state includes) at the
-//! end of a turn (one event-loop iteration), when no message is in transit through the stack, and
-//! the state request is placed in the event queue exactly at the cut (decision 013). The layer only
-//! provides two timeouts to [`StateTransfer`](super::state::StateTransfer), which uses the defaults
-//! if the stack has no BARRIER.
+//! In JGroups this layer holds messages back from the application while the application produces a
+//! snapshot of its state. rgroups does not need that. The provider records which seqnos the
+//! snapshot must include at the end of an event-loop iteration, when no message is in transit
+//! through the stack. It then places the state request in the event queue directly after those
+//! messages, so the application has processed exactly those when it takes the snapshot (decision
+//! 013). The layer only provides two timeouts to [`StateTransfer`](super::state::StateTransfer),
+//! which uses the defaults if the stack has no BARRIER.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
 use crate::{Group, Query, Replied};

@@ -223,7 +223,8 @@ pub enum AppEvent {
         /// A human-readable reason.
         reason: Arc<str>,
     },
-    /// The leave proceeds although accepted messages may not have arrived.
+    /// This member continues to leave the group, although messages that it accepted for sending may
+    /// not have reached all members.
     Undelivered {
         /// The members that granted no credit for them, or have not confirmed them.
         by: Vec<Uuid>,
@@ -261,12 +262,12 @@ pub enum AppEvent {
     /// This member is about to exclude another member. The view without the suspect follows, unless
     /// the suspect shows a sign of life at the last moment.
     Suspected(Suspicion),
-    /// A view change is not synchronous, although this member is configured for view synchrony: a
-    /// member of the new view does not take part (`GMS.view_synchrony`), or no response arrived in
-    /// time.
+    /// The members may not have delivered the same messages before this view, although this member
+    /// is configured for view synchrony. Either a member of the new view does not take part
+    /// (`GMS.view_synchrony`), or no response arrived in time.
     ///
-    /// Emitted before the view. Emitted within the view if other members deliver a message in it
-    /// that this member delivered before it.
+    /// Emitted before the view. It is also emitted after the view if other members turn out to
+    /// deliver a message in the new view that this member delivered in the previous one.
     NotSynchronous {
         /// The new view.
         view: ViewId,
@@ -344,7 +345,8 @@ pub enum AppEvent {
         /// The total number of bytes sent so far.
         bytes: u64,
     },
-    /// The rest of a requested state is no longer needed.
+    /// The transfer of a requested state was aborted, so the application can stop producing that
+    /// state.
     StateAbandoned {
         /// The id of the request.
         request: u64,

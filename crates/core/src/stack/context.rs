@@ -242,7 +242,9 @@ impl Cx<'_> {
         self.own_token_for(key, None)
     }
 
-    /// Like [`Cx::own_token`], for a token that replaces one of the operation `op`.
+    /// Like [`Cx::own_token`], for a message that is sent on behalf of the application's operation
+    /// `op`. The token records `op`, so that the message can be withdrawn if that operation is
+    /// cancelled.
     pub fn own_token_for(&mut self, key: u64, op: Option<crate::OpId>) -> SendToken {
         self.inner.tokens_made += 1;
         SendToken { owner: Owner::Layer(self.me as u8), key, op }

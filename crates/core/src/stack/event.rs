@@ -161,8 +161,8 @@ pub enum StabilityEvent {
     /// Down: ends the given suspension of STABLE.
     ResumeStable(Suspension),
     /// Down, from GMS at a merge and from RSVP during a flush: the highest sequence numbers that
-    /// these members have sent. Their windows keep their position, and request the missing
-    /// messages.
+    /// these members have sent. Unlike `MergeDigest`, this skips no messages: reliable multicast
+    /// requests the retransmission of any that it lacks up to these sequence numbers.
     HighestSent(Digest),
     /// Up, from STABLE in views with JGroups members: tells the layers above up to which sequence
     /// numbers every member has delivered. The digest is that of `Stable`, which travels only down.

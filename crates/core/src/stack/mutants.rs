@@ -31,7 +31,8 @@ pub enum Mutant {
     /// With view synchrony, the member that decides which messages precede the view assumes that it
     /// already has all messages of the surviving members.
     SurvivorsNotAsked,
-    /// A partition contributes members to a merge although they did not respond.
+    /// A merge includes the members of a partition even if they did not respond to the merge
+    /// request.
     SilentMergedIn,
     /// Members contribute a merge digest that is ahead of the messages they sent.
     MergeDigestTooHigh,
@@ -70,7 +71,8 @@ pub enum Mutant {
     /// The acknowledgement of a synchronous send covers only the earlier messages of the same class
     /// (ordered, regular or out of band).
     AckCoversOnePath,
-    /// A sender gives up on its last multicast after three announcements.
+    /// A sender announces the sequence number of its last multicast only three times, even if a
+    /// member has not confirmed it, so that member may never notice that it lost the message.
     TailNotConfirmed,
 }
 

@@ -44,7 +44,8 @@ pub(super) fn run(
     cx: &mut Cx<'_>,
 ) -> RunFlow {
     if run.order == Order::Wrapped {
-        // The headers of these messages are derived from their unmodified payloads.
+        // SEQUENCER's header for each of these messages is read from its payload when the run is
+        // split. Split the run first, so that the layer cannot modify a payload before that.
         return RunFlow::Split;
     }
     let (src, mut changes) = (run.src, Vec::new());
@@ -55,8 +56,9 @@ pub(super) fn run(
             changes.push(Changed { index, original_len, flow });
         }
     }
-    // A run derives the credit to return from the payload lengths, and has no gaps or empty
-    // payloads.
+    // The run stays valid only if no message was dropped, no payload became empty, and no credit is
+    // owed for a resized payload. A run computes the credit to return from its payload lengths, so
+    // resizing would change the amount.
     let is_intact = |c: &Changed| {
         c.flow == Flow::Pass
             && run.account.pool == Pool::Exempt

@@ -50,7 +50,8 @@ pub(crate) enum Work {
 }
 
 /// The maximum number of steps for one input. Exceeding it indicates a bug: a loop between layers.
-/// A 64 MB frame crafted to cause the most work per byte needs a tenth of it.
+/// Network input cannot reach the limit: a 64 MB frame crafted to cause the most work per byte
+/// needs only a tenth of it.
 const STEP_BUDGET: u32 = 64_000_000;
 
 impl Stack {

@@ -25,7 +25,8 @@ impl StallClock {
     /// Records an input at `now`. `deadline` is that of the earliest timer. Returns the length of
     /// the preceding stall, if there was one.
     pub(super) fn wake(&mut self, now: Time, deadline: Option<Time>) -> Option<Duration> {
-        // A timer that was due before the last input was deferred on purpose.
+        // A timer that was already due at the last input was deferred on purpose, so measure the
+        // delay from that input rather than from the deadline.
         let expected = deadline.map_or(now, |d| d.max(self.last));
         self.last = now;
         let late = now.since(expected);

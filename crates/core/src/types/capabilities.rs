@@ -110,7 +110,8 @@ pub fn synchronizes(m: Uuid) -> bool {
     capabilities(m) & VIEW_SYNCHRONY != 0
 }
 
-/// The member runs COUNTER: it acknowledges updates as a backup, and remembers requests.
+/// The member runs COUNTER: it acknowledges updates as a backup, and records executed requests so
+/// that a duplicate is not executed again.
 pub const COUNTER_REPLICATION: u32 = 64;
 
 /// Returns whether `m` acknowledges counter updates and remembers requests.

@@ -33,8 +33,8 @@ pub struct Group {
     /// PRIMARY.
     pub primary: Option<PrimaryClaim>,
     /// The end of this member's lease on the last primary view that it knows of. No primary view
-    /// without this member takes effect before then. The lease outlasts the view. Written by
-    /// PRIMARY.
+    /// without this member takes effect before then. The lease remains valid after that view has
+    /// been replaced by another. Written by PRIMARY.
     pub trusted_until: Time,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,

@@ -80,8 +80,9 @@ impl Contents {
     }
 
     /// Records that the state lacks the multicasts of `sender` above `after`, up to and including
-    /// `last`. If there are too many gaps, the oldest are joined: a message between them then counts
-    /// as missing, which is the safe error.
+    /// `last`. If there are too many gaps, the two oldest gaps of one sender are joined. A message
+    /// between them then counts as missing although the state contains it. That may cause a false
+    /// report of a loss, but never hides a real one.
     pub fn skip(&mut self, sender: Uuid, after: i64, last: i64) {
         if last <= after {
             return;
@@ -112,7 +113,8 @@ impl Contents {
     pub(crate) fn add(&mut self, sender: Uuid, seqno: i64) {
         let stream = self.streams.entry(sender).or_default();
         stream.highest = stream.highest.max(seqno);
-        // An out-of-band message can become complete after its last fragment was reported as skipped.
+        // A reassembled out-of-band message can be delivered under a sequence number that was
+        // already reported as skipped. Remove that sequence number from its gap.
         let at = stream.gaps.partition_point(|g| g.last < seqno);
         if let Some(gap) = stream.gaps.get(at).copied().filter(|g| g.contains(seqno)) {
             stream.gaps.remove(at);
@@ -146,8 +148,10 @@ impl Contents {
         }
     }
 
-    /// Returns a copy that claims nothing beyond `digest` for `members`. The gaps of former members
-    /// are final and recorded, so their out-of-band messages beyond the digest stay listed.
+    /// Returns a copy in which the highest sequence number of each of `members` is at most the one
+    /// that `digest` lists as delivered. Former members are not capped: all their missing messages
+    /// are already recorded as gaps, so their out-of-band messages beyond the digest can remain
+    /// listed as contained.
     pub(crate) fn capped(&self, digest: &Digest, members: &[Uuid]) -> Self {
         let mut capped = self.clone();
         for (m, pair) in digest.iter().filter(|(m, _)| members.contains(m)) {

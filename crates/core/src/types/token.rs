@@ -75,7 +75,9 @@ pub enum Pool {
     Multicast,
     /// Unicast flow control (UFC).
     Unicast,
-    /// The account of the member that ordered the message. SEQUENCER knows which member that is.
+    /// The message was totally ordered, and is counted in the account of the sequencer that
+    /// multicast it rather than that of its original sender. SEQUENCER returns the credit to that
+    /// member.
     Ordered,
 }
 

@@ -28,8 +28,9 @@ use tokio::sync::{oneshot, watch};
 
 /// The maximum length of a cluster name in bytes. The wire format has a signed 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;
-/// A fallback timeout for outgoing connections. The node (the protocol stack and its connection
-/// logic) normally abandons an attempt earlier.
+/// A fallback timeout for outgoing connections, enforced by the socket layer. It rarely expires,
+/// because the node (the protocol stack and its connection logic) has its own, normally shorter,
+/// connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default of [`ChannelBuilder::inbound_limit`].
 const INBOUND_LIMIT: u64 = 64_000_000;
@@ -256,7 +257,8 @@ impl ChannelBuilder {
     }
 
     /// Binds the sockets and creates the member, without starting its driver. Also returns the
-    /// owner for the handles, and a receiver for the result of the join.
+    /// `Owner` that all channel handles share (dropping it makes the member leave), and a receiver
+    /// for the result of the join.
     #[expect(clippy::type_complexity, reason = "callers destructure the tuple immediately")]
     fn prepare(
         self,
@@ -335,7 +337,8 @@ fn consumed_report_threshold(plan: &StackPlan) -> u64 {
     min_credit.map_or(MAX_BYTES, |credit| MAX_BYTES.min(credit / DIVISOR))
 }
 
-/// Generates a random UUID tagged with `capabilities`, and a random seed.
+/// Generates the member's identity, a random UUID that encodes the flags `capabilities` (the
+/// rgroups extensions that the member supports), and a seed for the stack's random numbers.
 fn fresh_identity(capabilities: u32) -> Result<(Uuid, u64), ConnectError> {
     let mut words = [[0u8; 8]; 3];
     for w in &mut words {

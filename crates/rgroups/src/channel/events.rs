@@ -57,8 +57,9 @@ pub struct Events {
     held: Vec<Consumed>,
     /// The bytes that the messages in `held` count against the event queue.
     held_weight: u64,
-    /// The sender and RSVP counter id (`Receipt::place`) of the last returned message, until it is
-    /// consumed.
+    /// Identifies the receipt of the last returned message, so that [`Events::fail`] can find it in
+    /// `held`: the sender, and the id of the counter with which RSVP tracks the message
+    /// (`Receipt::place`). `None` once the message is consumed.
     last: Option<(Uuid, u32)>,
     /// Whether any message has been returned.
     has_read: bool,
@@ -71,7 +72,8 @@ pub struct Events {
     /// The cut (the set of included multicasts) of a state that was fetched while earlier messages
     /// were still unread.
     cut: Option<Arc<Cut>>,
-    /// The generation of the last cut that was picked up, used to detect a newer one.
+    /// The generation (a count of the states fetched so far) of the last cut that this reader
+    /// loaded. If the shared generation differs, a newer state has been fetched.
     cut_generation: u64,
 }
 
@@ -79,7 +81,8 @@ pub struct Events {
 #[derive(Debug)]
 struct RunReader {
     from: Uuid,
-    /// The member in whose multicast stream the seqnos were assigned.
+    /// The member whose multicast stream the seqnos belong to. This is normally the sender, but in
+    /// total order it is the sequencer.
     numbered_by: Uuid,
     /// The fields that all receipts of the run share.
     account: core::types::message_run::Account,
@@ -236,7 +239,8 @@ impl Events {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Ready(Some(Delivery::Event(ev))) => return Poll::Ready(Some(ev)),
-                // A reader of `Events` receives the state from the operation that fetched it.
+                // Skip the state: the application gets it as the result of `fetch_state`, not as an
+                // event.
                 Poll::Ready(Some(Delivery::State(_))) => {}
             }
         }
@@ -256,15 +260,16 @@ impl Events {
             match self.refill(Some(cx)) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(()) if self.ready.is_empty() => return Poll::Ready(None),
-                // A fetched state may contain all the new items, in which case the loop waits
-                // again.
+                // New items arrived. If a fetched state already includes all of them, they are
+                // skipped and the loop waits again.
                 Poll::Ready(()) => {}
             }
         }
     }
 
-    /// Picks up the cut (the included multicasts) of a newly fetched state, so that those that are
-    /// still unread are skipped.
+    /// Checks whether a new state has been fetched, and if so loads its cut (the set of multicasts
+    /// that it includes). Unread multicasts in that set are then skipped, so that the application
+    /// does not apply them twice.
     fn refresh_cut(&mut self) {
         let cuts = &self.owner.shared.cuts;
         if cuts.generation() != self.cut_generation {
@@ -301,7 +306,9 @@ impl Events {
         }
     }
 
-    /// Like [`Events::mark_consumed`], but downgrades any better disposition to `disposition`.
+    /// Like [`Events::mark_consumed`], but reports the messages with the outcome `disposition`,
+    /// unless they already have a worse one. From best to worst, the outcomes are `Handled`,
+    /// `NotReceiving` and `Failed`.
     fn mark_consumed_as(&mut self, disposition: Disposition) {
         self.hold_run();
         self.held.iter_mut().for_each(|c| c.disposition = c.disposition.max(disposition));
@@ -365,7 +372,8 @@ impl Events {
             match self.ready.pop_front()? {
                 Item::Event(event) => return Some(Delivery::Event(event)),
                 Item::State { cut, bytes } => {
-                    // The stack has already filtered the messages that follow the state.
+                    // The cut is needed only for messages queued before its state, because the
+                    // stack itself filters later ones. Drop it, unless it belongs to a newer state.
                     self.cut = self.cut.take().filter(|c| c.generation > cut);
                     if let Some(bytes) = bytes {
                         return Some(Delivery::State(bytes));
@@ -381,6 +389,10 @@ impl Events {
     }
 
     /// Returns the event for a dequeued message, or `None` if a fetched state contains the message.
+    ///
+    /// If the state lacks the message but contains later ones of its sender, the message can no
+    /// longer be delivered in order, so the event is `MessagesDropped`. A skipped message is
+    /// reported as failed in that case, and also if the application never received the state.
     fn unless_in_state(
         &mut self,
         from: Uuid,

@@ -69,15 +69,15 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
-    /// Called when a completed state transfer was dropped by its caller
-    /// ([`Event::StateDiscarded`]). A state that was passed to [`Receiver::set_state`] is still
-    /// valid.
+    /// Called when a state transfer completed, but its future or reader was dropped before it
+    /// returned the state ([`Event::StateDiscarded`]). A state that was passed to
+    /// [`Receiver::set_state`] is still valid.
     fn state_discarded(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// Called when the multicasts until the next view may not reach every member
-    /// ([`Event::NotUniform`]).
+    /// Called, with uniform order, when the multicasts that are delivered from now until the next
+    /// view may not reach every member ([`Event::NotUniform`]).
     fn not_uniform(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }

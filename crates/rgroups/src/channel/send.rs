@@ -66,7 +66,9 @@ impl Channel {
             return Err(SendError::NotMember(non_member));
         }
         let mut message = message.into_sent()?;
-        // Skip the fast path if the stack may refuse the message because of its size or the view.
+        // The fast path returns `Ok` without waiting for the stack's reply. Skip it if the reply
+        // matters: the message needs acknowledgements, may be too large, or may be refused because
+        // the view is not primary.
         if !message.has(Flags::RSVP)
             && bulk(&message) <= self.shared().size_limits.of(queue)
             && !self.shared().is_refusing_sends()
@@ -74,7 +76,8 @@ impl Channel {
             match commands.attempt((queue, cost), message, false) {
                 Attempt::Admitted => return Ok(()),
                 Attempt::Closed => return Err(SendError::Closed),
-                // The message waits in the queue, so that later sends cannot overtake it.
+                // Not admitted yet. Submit the message below as an operation that waits in its send
+                // queue, so that later sends cannot overtake it.
                 Attempt::Congested(m) | Attempt::NoCredit(m, _) => message = m,
             }
         }

@@ -41,11 +41,12 @@ impl Default for AckOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SyncOutcome {
-    /// Members that acknowledged the message, and with it all earlier messages that it covers.
+    /// Members that acknowledged the message. An acknowledgement also confirms the earlier messages
+    /// that this member sent to them in the same stream (multicast or unicast).
     pub acknowledged: Vec<Address>,
-    /// The subset of `acknowledged` that was inferred from stability or from the reliable layer's
-    /// acknowledgement. These are JGroups members that did not respond because their stack has no
-    /// RSVP.
+    /// The members in `acknowledged` that sent no RSVP acknowledgement, but count as acknowledged
+    /// because STABLE or the reliable layer confirmed that they received the message. These are
+    /// JGroups members whose stack has no RSVP.
     pub by_stability: Vec<Address>,
     /// Members that left the view before they acknowledged. They may or may not have the message.
     pub left: Vec<Address>,

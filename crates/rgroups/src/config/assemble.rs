@@ -12,9 +12,10 @@ use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// JGroups defaults that differ from those of rgroups. A file that omits one of these attributes
-/// gets the JGroups default. rgroups keeps its own default where that is better and not observable
-/// by other members.
+/// JGroups defaults that differ from those of rgroups, as (protocol, attribute, value). A file that
+/// omits one of these attributes gets the JGroups default, so that it means the same in both
+/// implementations. An attribute is not listed if the rgroups default is better and other members
+/// cannot observe the difference.
 const JGROUPS_DEFAULTS: [(&str, &str, &str); 5] = [
     ("UDP", "mcast_port", "7600"),
     ("TCP", "sock_conn_timeout", "2s"),
@@ -23,7 +24,8 @@ const JGROUPS_DEFAULTS: [(&str, &str, &str); 5] = [
     ("STABLE", "max_bytes", "2M"),
 ];
 
-/// Properties that set an attribute without being referenced, as (property, protocol, attribute).
+/// Properties that set an attribute even if the file contains no `${...}` reference to them, as
+/// (property, protocol, attribute).
 const SYSTEM_PROPERTIES: [(&str, &str, &str); 16] = [
     ("jgroups.bind_addr", "UDP", "bind_addr"),
     ("jgroups.bind_addr", "TCP", "bind_addr"),

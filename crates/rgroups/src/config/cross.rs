@@ -122,7 +122,8 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
     }
 }
 
-/// Maps a position in the stack (below or above) to a position in the file.
+/// Returns the word for a position in the file. Files list protocols from the bottom of the stack
+/// up, so "below" in the stack is "before" in the file.
 fn line_side(below: bool) -> &'static str {
     if below { "before" } else { "after" }
 }
@@ -194,7 +195,8 @@ fn report_setting(session: &mut Session, assembly: &Assembly, message: &str, is_
     if assembly.incomplete && named.is_empty() && !is_error {
         return;
     }
-    // If the file sets none of the attributes, a default conflicts, so point at the protocol.
+    // If the file sets none of the attributes that the message names, the problem is with a default
+    // value, which has no location. Point at the protocol's element instead.
     let by_protocol = || {
         let mut words = message.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
         words.find_map(|w| location(assembly, w))

@@ -66,7 +66,8 @@ impl ConfigLoader {
         self
     }
 
-    /// Overrides an attribute of a protocol. Units are exact, as in TOML files.
+    /// Overrides an attribute of a protocol. Units have their standard meaning, as in TOML files:
+    /// `1KiB` is 1,024 bytes, not 1,000 as in JGroups XML.
     #[must_use]
     pub fn set(mut self, protocol: &str, attribute: &str, value: &str) -> Self {
         self.sets.push((protocol.to_owned(), attribute.to_owned(), value.to_owned()));

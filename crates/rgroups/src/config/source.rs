@@ -6,7 +6,8 @@ use std::path::PathBuf;
 /// Maximum number of diagnostics kept.
 const MAX_FINDINGS: usize = 500;
 
-/// The format of a source, which determines how units are interpreted.
+/// The format of a source, which determines how units are interpreted. Exact units have their
+/// standard meaning (`1KiB` is 1,024 bytes), whereas JGroups reads `1KiB` as 1,000 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// XML. Units are interpreted as in JGroups.

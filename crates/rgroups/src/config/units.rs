@@ -1,7 +1,8 @@
 //! Interpretation of attribute values.
 //!
 //! Values in XML files are parsed exactly as JGroups parses them, including its quirks, with a
-//! warning where the result is probably unintended. Units from all other sources are exact.
+//! warning where the result is probably unintended. For example, JGroups reads `1KiB` as 1,000
+//! bytes. In all other sources, units have their standard meaning.
 
 use rgroups_core::Endpoint;
 use rgroups_core::types::attributes::{AttrValue, ByteSize};

@@ -70,7 +70,9 @@ fn kind(protocol: &str, attribute: &str) -> Option<&'static str> {
     attributes.iter().find(|a| a.name == ignored_attributes::renamed(attribute)).map(|a| a.kind)
 }
 
-/// Returns the XML and TOML spellings of a value, which both mean what `text` means in `form`.
+/// Returns a value as it must be written in XML and in TOML to keep the meaning that `text` has in
+/// its source format `form`. The two can differ: `64KiB` is 64,000 bytes in XML, as in JGroups, but
+/// 65,536 bytes in TOML.
 fn both_forms(
     loader: &ConfigLoader,
     kind: Option<&str>,

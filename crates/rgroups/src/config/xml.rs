@@ -321,7 +321,8 @@ impl<'a> Reader<'a> {
                 c if c == quote => {
                     let end = inside + i;
                     let raw = &self.text[inside..end];
-                    // This quote opens the next value, as in `a="1` followed by `b="2"`.
+                    // The closing quote is missing, and the quote found here opens the value of an
+                    // attribute on a later line, as in `a="1` followed by `b="2"`.
                     if raw.contains('\n') && raw.trim_end().ends_with('=') {
                         break;
                     }

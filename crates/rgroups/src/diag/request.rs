@@ -7,7 +7,8 @@ use sha1::{Digest, Sha1};
 pub(super) const LIMIT: usize = 10_000;
 /// Maximum number of words processed per request.
 const MAX_WORDS: usize = 64;
-/// Length of the i64, f64 and i32 that precede the digest, in bytes.
+/// Length in bytes of the fields that JGroups' Probe sends before the passcode digest: an i64 and
+/// an f64, which are ignored, and the digest's length as an i32.
 const PREFIX: usize = 8 + 8 + 4;
 /// Length of the SHA-1 digest, in bytes.
 const DIGEST: usize = 20;
@@ -47,8 +48,8 @@ impl Request {
     }
 }
 
-/// Verifies the passcode digest and returns the bytes after it. The digest does not cover the
-/// numbers that precede it.
+/// Verifies the passcode digest and returns the bytes after it. The digest is the SHA-1 of the
+/// passcode alone; the fields that precede it are not hashed.
 fn verify_passcode<'a>(bytes: &'a [u8], passcode: &str) -> Option<&'a [u8]> {
     let (prefix, rest) = bytes.split_at_checked(PREFIX)?;
     if prefix[16..] != (DIGEST as u32).to_be_bytes() {

@@ -48,7 +48,8 @@ impl Worker {
         std::thread::Builder::new().name("rgroups discovery".into()).spawn(move || {
             for request in queue {
                 let outcome = request.run(&mut provider, resolve);
-                // After the member has ended, the remaining requests still run.
+                // Ignore a send error, which means that the member has ended. The requests that are
+                // still queued run regardless.
                 let _ = results.send((request, outcome));
                 waker.wake_by_ref();
             }

@@ -46,10 +46,12 @@ pub enum Event {
     /// has enabled `GMS.view_synchrony` (see `docs/guide/view-synchrony.md`). Either a member of
     /// the view does not take part in view synchrony, or a member did not respond in time.
     ///
-    /// The event precedes the view. Without it, the members delivered the same messages.
+    /// The event precedes the view. If a view is not preceded by this event, its members delivered
+    /// the same messages before it.
     ///
-    /// In total order it can also follow the view that it names: after a merge, when other members
-    /// deliver a message in that view which this member had delivered before it.
+    /// In total order, the event can also follow the view that it names. This happens after a
+    /// merge, if this member delivered a message before the merged view and other members deliver
+    /// the same message after installing it.
     NotSynchronous {
         /// The affected view.
         view: ViewId,

@@ -15,14 +15,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-/// Bytes of reliable messages without flow control that each rgroups sender may have queued
-/// regardless of the limit. Such a sender throttles itself earlier, unless its stack has no flow
-/// control at all.
+/// Returns how many bytes of reliable messages without flow control each rgroups sender may have in
+/// the event queue, even when the inbound limit is exceeded. The amount is chosen so that such
+/// messages are never dropped: an rgroups sender throttles itself before reaching it, unless its
+/// stack has no flow control at all.
 ///
-/// A sender can queue its allowances ([`NO_FC_ALLOWANCE`], the bytes that it may send without flow
-/// control), and the quarter of its flow-controlled backlog that refills them. That backlog is at
-/// most twice each credit or window, and unicast credit serves ordered multicasts too. The multiple
-/// of the allowance covers large messages and the sender's own queues.
+/// A sender may send [`NO_FC_ALLOWANCE`] bytes without flow control, plus one byte for every four
+/// that it sends with flow control. Its unread flow-controlled messages total at most twice each
+/// configured credit or window, so adding each credit and window once is enough. Unicast credit
+/// counts too, because multicasts in total order also use it. The allowance is multiplied by 8 as a
+/// margin for large messages and for messages that wait in the sender's own queues.
 pub(crate) fn reserved_per_sender(plan: &StackPlan) -> u64 {
     let backlogs = [
         plan.config::<MfcConfig>().map(|c| c.max_credits.0),
@@ -52,16 +54,17 @@ struct State {
     items: VecDeque<Item>,
     messages: u64,
     bytes: u64,
-    /// Queued bytes of messages that are exempt from flow control.
+    /// Queued bytes of messages that are exempt from flow control. `exempt_limit` applies to them.
     exempt: u64,
-    /// The reliable share of `exempt`, by sender.
+    /// The bytes in `exempt` that belong to reliable messages, by sender.
     exempt_reliable: BTreeMap<Uuid, u64>,
     /// The number of dropped reliable messages not yet reported to the reader, by sender.
     dropped: BTreeMap<Uuid, u64>,
     reader: Option<Waker>,
     /// Whether the member has ended.
     ended: bool,
-    /// Set once the reader is gone: the disposition of all further messages.
+    /// Set once the application has dropped its event stream. All further messages are then
+    /// discarded, and reported to the stack with this outcome.
     abandoned: Option<Disposition>,
 }
 
@@ -105,8 +108,10 @@ impl EventQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends items. Returns consumption records for the messages that are discarded instead: all
-    /// of them if the reader is gone, and exempt messages over the limit.
+    /// Appends items to the queue. Messages are discarded instead if the reader is gone, or if they
+    /// bypass flow control and exceed the limit. Returns consumption records for the discarded
+    /// messages, which the caller must pass to the stack so that their senders get credit back and
+    /// learn the outcome.
     pub(crate) fn push(&self, items: Vec<Item>) -> Vec<Consumed> {
         let mut released = Vec::new();
         let mut state = self.lock();
@@ -176,7 +181,8 @@ impl EventQueue {
                 if reliable {
                     *state.dropped.entry(from).or_default() += 1;
                 }
-                // No acknowledgement covers an unreliable message.
+                // Only a reliable message is reported as failed. Acknowledgements never cover
+                // unreliable messages, so dropping one must not fail a later synchronous send.
                 let disposition = if reliable { Disposition::Failed } else { Disposition::Handled };
                 add(released, Consumed { disposition, ..Consumed::one(from, m.receipt) });
                 if self.dropped_over_limit.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -227,7 +233,9 @@ impl EventQueue {
         self.unconsumed.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Discards the queued messages as `unread`, and all later ones as `later`.
+    /// Called when the reader is dropped. Discards the queued messages and returns their
+    /// consumption records with the outcome `unread`. Messages that arrive afterwards are discarded
+    /// with the outcome `later`.
     pub(crate) fn abandon(&self, unread: Disposition, later: Disposition) -> Vec<Consumed> {
         let mut released = Vec::new();
         let mut state = self.lock();
@@ -259,15 +267,16 @@ pub(crate) fn record_consumed(released: &mut Vec<Consumed>, from: Uuid, receipt:
     add(released, Consumed::one(from, receipt));
 }
 
-/// Adds a consumption record, and merges it into a recent one of the same account if possible.
+/// Adds a consumption record. To keep the list short, it is merged into one of the last eight
+/// records if possible, which requires the same sender and credit pool.
 fn add(released: &mut Vec<Consumed>, one: Consumed) {
     if !released.iter_mut().rev().take(8).any(|c| c.absorb(&one)) {
         released.push(one);
     }
 }
 
-/// Records the messages of an item that the application will never see as consumed. Dropping a
-/// state request refuses it.
+/// Discards an item that the application will never see. Messages are recorded as consumed, so that
+/// their credit is returned. A state request is simply dropped, which refuses it.
 fn discard(item: Item, disposition: Disposition, released: &mut Vec<Consumed>) {
     if let Item::Messages(batch) = item {
         batch.consumed().into_iter().for_each(|c| add(released, Consumed { disposition, ..c }));

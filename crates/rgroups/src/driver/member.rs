@@ -1,5 +1,6 @@
-//! The event loop of one member, which moves data between the sockets, the node and the
-//! application. One iteration of the loop is called a turn.
+//! The event loop of one member, which moves data between the sockets, the node (the I/O-free
+//! protocol stack and connection logic) and the application. One iteration of the loop is called a
+//! turn.
 
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
@@ -88,10 +89,12 @@ pub(crate) struct Member {
     sends: Vec<send::SendRequest>,
     /// Events of this turn, added to the application's event queue at its end.
     items: Vec<Item>,
-    /// Messages that the driver consumed on behalf of the application, to be reported to the stack.
+    /// Messages that the driver discarded without passing them to the application. They are
+    /// reported to the stack as consumed, so that their credit is returned.
     released: Vec<Consumed>,
-    /// The send queues whose windows are published after this turn. `max` caches the maximum credit
-    /// of each queue.
+    /// The send queues whose window (the bytes that can be sent without waiting) may have changed,
+    /// and is therefore published to the channel's handles after this turn. `max` caches the
+    /// maximum credit of each queue.
     dirty_queues: BTreeSet<QueueId>,
     max: BTreeMap<QueueId, u64>,
     stats: Stats,
@@ -104,7 +107,8 @@ pub(crate) struct Member {
     blocked_warnings: BlockedWarnings,
     /// Whether the last turn left work, so that the next one starts without waiting.
     busy: bool,
-    /// The progress through the command queue that was last reported to the stack.
+    /// The counts of requests accepted into the command queue and submitted to the stack, as last
+    /// reported to the stack.
     backlog: Backlog,
     transfers: StateTransfers,
     /// The last published primary status of this member's view, with its expiry time.
@@ -173,7 +177,8 @@ impl Member {
         self.prepare_to_wait()
     }
 
-    /// Returns the next deadline. From now on, new requests make the descriptor readable.
+    /// Returns the time by which the next turn must run. If the driver may sleep until then, it is
+    /// marked as asleep, so that a new request wakes it by making the poll descriptor readable.
     fn prepare_to_wait(&self) -> Step {
         let phase_ends = match self.phase {
             Phase::Running => None,
@@ -202,7 +207,8 @@ impl Member {
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
         }
-        // Dispatch to services first, so that immediate replies are sent in this turn.
+        // Pass the stack's notices to services (such as RPC) before taking requests from the
+        // command queue. A reply that a service queues immediately is then sent in this turn.
         while let Some(ev) = self.node.stack_mut().poll_app_if(is_for_service) {
             self.handle_event(now, ev);
         }
@@ -256,7 +262,8 @@ impl Member {
         }
     }
 
-    /// Passes a request of the application to the stack. Consecutive sends enter it together.
+    /// Passes a request of the application to the stack. Consecutive sends are collected and
+    /// submitted as one batch, before the next request of any other kind.
     fn perform(&mut self, now: Time, request: Request) {
         let command = match request {
             Request::Messages(batch, _) => {
@@ -313,15 +320,17 @@ impl Member {
     }
 
     fn send(&mut self, send: send::SendRequest) {
-        // The multicast window is published in every turn.
+        // Only unicast queues are marked as changed, because the multicast window is published in
+        // every turn anyway.
         self.dirty_queues
             .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast));
         self.stats.payload_sent += send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
         self.sends.push(send);
     }
 
-    /// Reports to the stack how many requests remain queued after this turn, and its progress in
-    /// submitting them.
+    /// Reports to the stack how many requests have been accepted into the command queue and how
+    /// many of them have been submitted. A flush needs these counts to cover sends that are still
+    /// in the queue. Nothing is reported while the driver keeps up.
     fn report_backlog(&mut self, now: Time, taken: usize, left: usize) {
         if left > 0 || self.backlog.submitted < self.backlog.accepted {
             let submitted = self.backlog.submitted + taken as u64;
@@ -532,7 +541,8 @@ impl Member {
                 false => 0,
             };
             let update = self.node.window_update(dest, max, completed.remove(&queue).unwrap_or(0));
-            // A queue that is low on credit is published again in every turn.
+            // While a unicast queue has less than half of its credit, publish it again in the next
+            // turn, so that senders see new credit as soon as it arrives.
             if dest.is_some() && update.capacity.as_ref().is_some_and(|c| c.credit < max / 2) {
                 self.dirty_queues.insert(queue);
             }
@@ -626,13 +636,15 @@ impl Member {
         self.shared.view.send_modify(|w| w.closed = true);
         self.shared.leader_state.send_modify(LeaderState::close);
         log!(debug, self.shared; "member ended: {how:?}");
-        // The process may exit as soon as the application learns of the end.
+        // Flush the log first, because the process may exit as soon as the application learns that
+        // the member has ended.
         crate::log::flush();
         self.shared.ended.send_replace(how);
     }
 }
 
-/// Returns whether a service may respond to the event at once.
+/// Returns whether the event is addressed to a service (such as RPC), which may respond to it
+/// within the same turn.
 fn is_for_service(ev: &AppEvent) -> bool {
     matches!(ev, AppEvent::Notice(_) | AppEvent::Resolved { result: OpResult::Service(_), .. })
 }

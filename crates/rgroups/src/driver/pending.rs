@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 /// The pending operations of one member, of all kinds.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    /// The caller of each operation, and for a send its queue.
+    /// The reply channel of each pending operation. A send also records the flow control queue that
+    /// it uses.
     open: HashMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>)>,
     /// The number of sends in `open`.
     sends: usize,

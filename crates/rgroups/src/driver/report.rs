@@ -154,8 +154,9 @@ pub(crate) fn blocked(
     }
     let accounts: Vec<CreditAccount> = accounts(node).collect();
     let one = |m: &Address| {
-        // Of a member's two accounts, the one with less credit is blocking the send. `shown` is the
-        // balance minus the cost of the next queued messages.
+        // A member has a multicast and a unicast credit account. Report the one with less credit,
+        // which is the one that blocks the send. `shown` is the balance minus the cost of the next
+        // queued messages.
         let account = accounts.iter().filter(|a| a.peer == m.0).min_by_key(|a| a.shown);
         match account {
             Some(a) => format!("{} ({} of {} bytes)", shared.label(*m), a.balance, a.max),

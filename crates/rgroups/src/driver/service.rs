@@ -8,8 +8,9 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The part of a service that runs on the driver, where notices, views and states arrive in order.
-/// No method may block. It is dropped when the member ends.
+/// The part of a service (such as RPC, locks or maps) that runs in the member's event loop. It
+/// receives views, fetched states and notices (unsolicited notifications from a protocol layer) in
+/// delivery order. No method may block. The service is dropped when the member ends.
 pub(crate) trait Service: Any + Debug + Send + Sync {
     /// Handles a notice, or returns it for the next service.
     fn on_notice(&self, _shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
@@ -88,7 +89,8 @@ impl Services {
         let Some(mut list) = guard.as_deref().map(<[_]>::to_vec) else { return };
         change(&mut list);
         let replaced = guard.replace(list.into());
-        // Dropping a service can run user code, which may use this registry.
+        // Release the lock before dropping the old list. Dropping a service can run user code,
+        // which would deadlock if it used this registry while the lock is held.
         drop(guard);
         drop(replaced);
     }

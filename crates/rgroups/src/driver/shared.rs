@@ -102,7 +102,8 @@ pub(crate) struct Shared {
     pub(crate) commands: CommandQueue,
     pub(crate) events: EventQueue,
     pub(crate) size_limits: SizeLimits,
-    /// Consumption is reported to the stack after this many bytes, or when no events are left.
+    /// The event reader reports consumed messages to the stack, which returns their credit, once
+    /// they total this many bytes or no events are left.
     pub(crate) consumed_report_threshold: u64,
     /// A description of where discovery searches for members, for the log.
     pub(crate) discovery_targets: String,
@@ -119,8 +120,10 @@ pub(crate) struct Shared {
     pub(crate) cuts: Cuts,
     /// The primary status of this member's view and its expiry time, if the stack has PRIMARY.
     pub(crate) claim: Mutex<Option<PrimaryClaim>>,
-    /// The [`Clock`] time, in nanoseconds, until which sends are admitted without checking the
-    /// primary status with the stack.
+    /// The [`Clock`] time, in nanoseconds, at which this member's primary status expires. Until
+    /// then, a send can be accepted without asking the stack whether the view is primary. It is
+    /// `u64::MAX` if sends never depend on the primary status, and 0 if they do and the view is not
+    /// known to be primary.
     pub(crate) sends_until: AtomicU64,
     /// How states are transferred. With STATE_SOCK, requesters connect to `acceptor`.
     pub(crate) transfer_mode: TransferMode,

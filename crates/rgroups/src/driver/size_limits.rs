@@ -1,5 +1,7 @@
-//! Payload sizes that the stack is guaranteed to accept. Only messages within these limits are
-//! admitted before the stack has seen them.
+//! Payload sizes that the stack is guaranteed to accept.
+//!
+//! A send within these limits may return `Ok` as soon as the message is queued. A larger message
+//! has to wait for the stack's reply, because the stack may refuse it as too large.
 
 use rgroups_core::node::QueueId;
 use rgroups_core::plan::StackPlan;
@@ -21,7 +23,8 @@ impl SizeLimits {
     /// Computes the limits. An unfragmented message must fit in a packet and in the maximum credit
     /// of its queue.
     pub(crate) fn new(stack: &Stack, plan: &StackPlan, cluster: &str) -> Self {
-        // The stack does not know the cluster name yet, so subtract its length here.
+        // The cluster name takes up space in every packet. The stack does not know the name yet, so
+        // subtract its length here.
         let free = stack
             .ask(|reply| Query::MaxPayload(reply))
             .unwrap_or(size::LARGEST)
@@ -29,7 +32,8 @@ impl SizeLimits {
         let mut multicast = plan.config::<MfcConfig>().map_or(u64::MAX, |c| c.max_credits.0);
         let unicast = plan.config::<UfcConfig>().map_or(u64::MAX, |c| c.max_credits.0);
         if plan.config::<SequencerConfig>().is_some() {
-            // An ordered multicast is first forwarded to the sequencer as a unicast.
+            // In total order, a multicast is first forwarded to the sequencer as a unicast. It must
+            // therefore also fit the unicast credit, including the bytes added by wrapping it.
             multicast = multicast.min(unicast).saturating_sub(size::WRAPPING);
         }
         let fragment = stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(size::LARGEST);

@@ -29,7 +29,8 @@ async fn run(mut member: AsyncFd<Member>) {
             None => Some(member.readable_mut().await),
         };
         match ready {
-            // Cleared before the next step polls the sockets, so no later event is missed.
+            // Clear the readiness flag before the next step polls the sockets. An event that
+            // arrives after that poll then sets the flag again and is not missed.
             Some(Ok(mut guard)) => guard.clear_ready(),
             Some(Err(_runtime_shut_down)) => return,
             None => {}

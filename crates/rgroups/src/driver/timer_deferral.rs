@@ -12,7 +12,8 @@ use std::time::Duration;
 /// Maximum time for which timers are deferred.
 const MAX_DEFERRAL: Duration = Duration::from_secs(2);
 
-/// Tracks since when every turn has left input unprocessed.
+/// Tracks how long input has been continuously pending. `since` is the time of the first of the
+/// consecutive turns that each left input unprocessed.
 #[derive(Debug, Default)]
 pub(super) struct TimerDeferral {
     since: Option<Time>,

@@ -13,8 +13,9 @@ use std::sync::{Arc, Weak};
 pub(crate) struct StateTransfers {
     /// The running fetches, each with the queue that its reader reads.
     fetches: HashMap<OpId, Arc<ChunkQueue>>,
-    /// States that their readers have reassembled, held until the stack reports their position in
-    /// the event stream.
+    /// Complete states that a state reader has assembled from chunks, by fetch operation. Each is
+    /// held until the stack completes the fetch, and is then added to the event queue at that
+    /// position.
     assembled: HashMap<OpId, Bytes>,
     /// Completed fetches whose callers have not been notified yet.
     fetched: Vec<(Arc<ChunkQueue>, Fetched)>,

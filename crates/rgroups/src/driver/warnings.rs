@@ -1,4 +1,5 @@
-//! Rate-limited warnings about foreign traffic, grouped by cause.
+//! Rate-limited warnings about foreign traffic, grouped by cause. Foreign traffic is input from
+//! other clusters, incompatible versions or non-members, or input that cannot be decoded.
 //!
 //! The first occurrence of a cause is logged immediately, or after a grace period if it is normal
 //! during a view change. Later occurrences are counted and logged once a minute ("317 similar in

@@ -64,7 +64,8 @@ pub(crate) struct Port {
     hub: Arc<Hub>,
     number: u16,
     mailbox: Arc<Mailbox>,
-    /// Whether a multicast found no other member and `NoHubPeers` has yet to be emitted.
+    /// Whether a multicast found no other member in the hub. The next `receive` reports this to the
+    /// stack as `RawEvent::NoHubPeers` and clears the flag.
     alone: bool,
     /// The mailboxes whose owners the next `flush` wakes.
     to_wake: Vec<Arc<Mailbox>>,

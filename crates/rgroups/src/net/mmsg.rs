@@ -18,8 +18,9 @@ use std::net::SocketAddr;
 pub(crate) const BATCH: usize = 64;
 /// Size of a slot (one receive buffer) in bytes, enough for any datagram.
 pub(crate) const SLOT: usize = 65_536;
-/// Datagrams smaller than this many bytes are copied so that their slot can be reused. A slice
-/// would pin all [`SLOT`] bytes.
+/// Datagrams smaller than this many bytes are copied out of their slot, so that the slot can be
+/// reused. Without the copy, a small datagram would keep all [`SLOT`] bytes allocated for as long
+/// as it is referenced.
 const COPY_BELOW: usize = SLOT / 2;
 
 /// The result of one receive call.

@@ -137,8 +137,13 @@ impl BindFailure {
 
     /// Creates the failure of an `operation` that does not depend on the bind address.
     pub(crate) fn system(operation: &str, source: io::Error) -> Self {
-        Self { socket: None, source: crate::types::error::failed_to(operation, &source) }
+        Self { socket: None, source: failed_to(operation, &source) }
     }
+}
+
+/// Returns an error of the same kind as `source` whose message names the failed `operation`.
+pub(crate) fn failed_to(operation: &str, source: &io::Error) -> io::Error {
+    io::Error::new(source.kind(), format!("failed to {operation}: {source}"))
 }
 
 impl Net {
@@ -269,7 +274,8 @@ impl Net {
             RawOp::Datagram { to, bytes, segment_size } => {
                 RawOp::segments(bytes, segment_size).for_each(|bytes| self.send(to, bytes));
             }
-            // The member passes these to its providers.
+            // Requests to discovery providers need no socket. The member's event loop passes them
+            // to the provider threads before they get here.
             RawOp::Provider(..) => {}
             RawOp::Connect { conn, port, to } => {
                 self.streams.connect(conn, port, to, self.faults.blocks_stream(to));

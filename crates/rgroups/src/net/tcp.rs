@@ -37,7 +37,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a connection blocked by fault injection stays silent before it is reset.
 const MUTE_DURATION: Duration = Duration::from_millis(500);
-/// Write progress below this many bytes is reported in the next regular turn.
+/// A write of at least this many bytes makes the event loop run again immediately, so that the node
+/// learns of the freed queue space. A smaller write is reported whenever the loop next runs.
 const URGENT_PROGRESS: usize = 64 * 1024;
 
 /// Listener parameters from the attributes of TCP.
@@ -205,7 +206,8 @@ impl Streams {
     }
 
     pub(crate) fn ready(&mut self, token: Token, ev: &Event) {
-        // Listeners were registered first, in order.
+        // Listeners were registered before any connection, so a listener's token is `FIRST_STREAM`
+        // plus its index.
         if let Some(l) = token.0.checked_sub(FIRST_STREAM).and_then(|i| self.listeners.get_mut(i)) {
             l.readable = true;
             return;
@@ -490,8 +492,9 @@ impl Streams {
         self.urgent = false;
     }
 
-    /// Mutes connections to blocked peers. Muted connections to peers that are no longer blocked
-    /// are reset, because their streams have gaps.
+    /// Applies fault injection to existing connections. Connections to blocked peers are muted: all
+    /// their data is discarded. Muted connections to peers that are no longer blocked are reset,
+    /// because the discarded data left gaps in their streams.
     pub(crate) fn apply_faults(&mut self, faults: &Faults) {
         let now = Instant::now();
         let mut broken = Vec::new();

@@ -14,7 +14,8 @@ use std::time::Instant;
 const SLICES: usize = 64;
 /// Maximum bytes read from one connection per turn (event-loop iteration).
 pub(crate) const READ_CHUNK: usize = 256 * 1024;
-/// Reads smaller than this many bytes are copied, so that they do not pin the whole chunk.
+/// Reads smaller than this many bytes are copied out of the shared read buffer, so that they do not
+/// keep the whole buffer allocated.
 const COPY_BELOW: usize = 4096;
 
 /// The lifecycle phase of a connection.
@@ -187,7 +188,8 @@ impl Conn {
             Ok(None) => {}
         }
         match (stream.peer_addr(), stream.local_addr()) {
-            // Connecting to a local port without a listener can result in a TCP self-connection.
+            // Connecting to a local port without a listener can connect the socket to itself, if
+            // the kernel picks that port as the source port. Treat this as a refused connection.
             (Ok(peer), Ok(local)) if peer == local => {
                 Some(Err(ErrorKind::ConnectionRefused.into()))
             }

@@ -65,8 +65,8 @@ pub(crate) struct Udp {
 
 /// The state of the kernel's send buffer.
 ///
-/// The socket is registered for write readiness only while the buffer is full. Otherwise the event
-/// would wake the member after every datagram it sends.
+/// The socket is registered for write readiness only while the buffer is full. If it were always
+/// registered, a writable event would wake the member after every datagram that it sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Output {
     Free,
@@ -184,7 +184,8 @@ impl Udp {
                     self.watch(registry, Interest::READABLE | Interest::WRITABLE, counters);
                 }
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                // An earlier datagram caused this error. The kernel reports it once, so retry.
+                // The error refers to an earlier datagram that was sent to a closed port, not to
+                // this one. The kernel reports it only once, so retry the send.
                 Err(e) if e.kind() == ErrorKind::ConnectionRefused && !retried => retried = true,
                 // The device does not support GSO, or its MTU is below the segment size.
                 Err(e) if self.unicast.gso && mmsg::gso_batch_len(&self.queue[done..]) > 1 => {
@@ -211,7 +212,8 @@ impl Udp {
     /// Changes the readiness events for which the unicast socket is registered.
     fn watch(&mut self, registry: &Registry, interest: Interest, counters: &mut NetCounters) {
         if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, interest).is_err() {
-            // The next flush retries.
+            // No writable event may arrive now, so mark the buffer as free to make the next flush
+            // try again.
             self.output = Output::Free;
             counters.errors += 1;
         }
@@ -227,7 +229,8 @@ impl SocketState {
     fn overrun(&mut self, overflowed: u32, counters: &mut NetCounters) {
         counters.datagrams_overflowed += u64::from(overflowed.wrapping_sub(self.overflowed));
         self.overflowed = overflowed;
-        // The buffer size includes kernel overhead: a 1,400-byte datagram takes about 2,300 bytes.
+        // The reported buffer size includes kernel overhead: a 1,400-byte datagram takes about
+        // 2,300 bytes. Only about 3/5 of the buffer therefore holds payload.
         let size = socket2::SockRef::from(&self.socket).recv_buffer_size();
         counters.overrun_buffer = size.map_or(u64::MAX, |n| n as u64 * 3 / 5);
     }

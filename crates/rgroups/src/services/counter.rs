@@ -205,7 +205,8 @@ fn failure(f: CounterFailure) -> CounterError {
         CounterFailure::Refused { why } => CounterError::Refused { why },
         CounterFailure::TooMany { limit } => CounterError::TooMany { limit },
         CounterFailure::NameTooLong { limit } => CounterError::NameTooLong { limit },
-        // An operation is withdrawn only when its caller has stopped waiting.
+        // The remaining failures mean that the channel closed or that the operation was cancelled.
+        // A cancelled operation has no caller left to see the error.
         _ => CounterError::Closed,
     }
 }

@@ -175,8 +175,9 @@ pub const ALL: &[Code] = &[
     code(
         "RG0310",
         None,
-        "a discovery provider failed, or a host name did not resolve",
-        "check the name or the store; the lookup is repeated at the next discovery",
+        "member discovery failed: a host name did not resolve, or the provider returned an error",
+        "check the host name, or the discovery backend's location and permissions; the lookup is \
+         retried",
     ),
     code(
         "RG0402",
@@ -389,7 +390,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0805",
         None,
-        "an RPC with typed or byte arguments targeted a JGroups member",
+        "JGroups members cannot receive RPCs with typed or byte arguments",
         "use `call_values`, which both rgroups and JGroups support",
     ),
     code(

@@ -1,6 +1,7 @@
 //! Error types, one per operation. Each error has a stable code and may have a hint.
 
 use crate::net::bind::{NetInterface, interfaces};
+use crate::net::failed_to;
 use crate::{Address, ConfigReport, Diagnostic, Message};
 use rgroups_core::SendRefusal;
 use std::io;
@@ -188,11 +189,6 @@ impl ConnectError {
     pub(crate) fn system(operation: &str, source: &io::Error) -> Self {
         ConnectError::System(failed_to(operation, source))
     }
-}
-
-/// Returns an error of the same kind as `source` whose message names the failed `operation`.
-pub(crate) fn failed_to(operation: &str, source: &io::Error) -> io::Error {
-    io::Error::new(source.kind(), format!("failed to {operation}: {source}"))
 }
 
 /// Lists the host's addresses and suggests one to bind to.

@@ -178,7 +178,8 @@ impl Message {
             flags -= Flags::RSVP | Flags::RSVP_NB;
         }
         if flags.contains(Flags::NO_RELIABILITY) {
-            // The credit of a lost message would never be returned.
+            // Unreliable messages bypass flow control. If one were charged credit and then lost,
+            // the receiver would never return that credit.
             flags |= Flags::NO_FC;
         }
         flags

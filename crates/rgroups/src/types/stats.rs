@@ -198,8 +198,9 @@ pub struct Stability {
     /// The result of the last complete round as `(sender, first unstable seqno, member that has not
     /// delivered it)`. Set only at the coordinator.
     pub held_back: Vec<(Address, i64, Address)>,
-    /// The oldest local multicast that is not known to be stable, as `(sender, seqno, age)`. The
-    /// age may be too high by up to one reporting interval.
+    /// Of the multicasts that this member has received and that are not known to be stable, the one
+    /// that arrived first, as `(sender, seqno, age)`. The age may be too high by up to one STABLE
+    /// reporting interval.
     pub oldest: Option<(Address, i64, Duration)>,
 }
 
@@ -217,7 +218,7 @@ pub struct Credit {
     pub waiting: u64,
     /// Bytes received from the peer and not yet consumed.
     pub unconsumed: u64,
-    /// Bytes consumed and not yet granted back.
+    /// Bytes from the peer that this member has consumed, but has not yet returned to it as credit.
     pub ungranted: u64,
     /// The maximum credit, in bytes.
     pub max: u64,
@@ -231,7 +232,7 @@ pub struct Window {
     pub peer: Address,
     /// The kind of window: `multicast`, `unicast send` or `unicast receive`.
     pub kind: &'static str,
-    /// The highest purged seqno.
+    /// The highest seqno that has been removed from the window because it is no longer needed.
     pub low: i64,
     /// The highest delivered seqno, or the highest acknowledged one in a send window.
     pub delivered: i64,

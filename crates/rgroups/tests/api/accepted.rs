@@ -109,7 +109,8 @@ fn idle_total_order_group_accepts_any_size_at_once() {
     }
 }
 
-/// RSVP allows only 8,192 outstanding request ids.
+/// RSVP allows only 8,192 outstanding request ids. Sending more unacknowledged RSVP messages than
+/// that must not lose any of them.
 #[test]
 fn exhausting_rsvp_ids_loses_no_message() {
     const COUNT: u32 = 20_000;
@@ -141,7 +142,8 @@ fn rsvp_flags_do_not_hide_missing_acknowledgements() {
     assert_eq!(outcome.missing, [non_reader]);
 }
 
-/// Only a stack without flow control lets an rgroups sender exceed the limit.
+/// Messages beyond the receiver's `inbound_limit` are dropped, and both sides must learn of it. The
+/// test removes UFC, because an rgroups sender with flow control never exceeds the limit.
 #[test]
 fn inbound_limit_drops_are_reported_at_both_ends() {
     // 40 MB, twice what the receiver reserves for one sender.

@@ -205,7 +205,7 @@ fn no_fc_messages_slow_their_sender_instead_of_being_dropped() {
             }
             a
         });
-        // More than the limit is queued before the application reads anything.
+        // Wait until more than the receiver's inbound limit is queued before reading anything.
         await_received(&b.ch, 100);
         for n in 0..COUNT {
             assert_eq!(common::number(&message(&mut b)).1, n);
@@ -214,7 +214,9 @@ fn no_fc_messages_slow_their_sender_instead_of_being_dropped() {
     }
 }
 
-/// Flow-controlled traffic refills the `NO_FC` allowance, so more credit lets more of it queue up.
+/// A sender may send only a limited number of bytes with `NO_FC` (its allowance), and its
+/// flow-controlled traffic replenishes that allowance. With more credit, more `NO_FC` messages can
+/// therefore queue up at the receiver, which must still not drop any.
 #[test]
 fn no_fc_messages_are_not_dropped_with_very_large_credits() {
     const SIZE: usize = 50_000;

@@ -218,7 +218,8 @@ fn synchronous_send_waits_for_consumption(kind: Kind) {
     readers.into_iter().for_each(|r| r.join().expect("reads"));
 }
 
-/// The refusal would go unreported if the send were queued without awaiting a reply.
+/// A send to a non-member must return an error, also with `NO_FC`. Such a send normally returns
+/// without awaiting the stack's reply, which would hide the stack's refusal.
 fn unicast_to_non_member_is_always_refused(kind: Kind) {
     let non_member = join(&config(kind), "S").ch.address();
     let mut members = cluster(&config(kind), 2);
@@ -343,7 +344,8 @@ fn loopback_multicasts_can_be_discarded(kind: Kind) {
     let mut b = join(&config, "B");
     await_view(&mut a, |v| v.members().len() == 2);
     for n in 0..500 {
-        // Exceeds the total credit, so the discarded loopback messages must count as consumed.
+        // Send more than the total credit. This blocks unless the member's discarded copies of its
+        // own multicasts count as consumed.
         block_on(a.ch.send(Message::multicast(numbered(n, 20_000)))).expect("sent");
         assert_eq!(common::number(&message(&mut b)).1, n);
     }

@@ -53,7 +53,8 @@ fn examples_are_short() {
     for entry in std::fs::read_dir(folder).expect("the directory exists") {
         let path = entry.expect("a file").path();
         let lines = std::fs::read_to_string(&path).expect("text").lines().count();
-        // The two extension examples also define a configuration; see `extensions.rs`.
+        // The two `custom_*` examples get a higher limit, because they also define a configuration
+        // type. They are tested in `extensions.rs`.
         let limit = if path.to_string_lossy().contains("custom_") { 100 } else { 80 };
         assert!(lines < limit, "{} has {lines} lines", path.display());
     }

@@ -267,7 +267,8 @@ fn panic_in_publish_does_not_prevent_the_lookup() {
     let Some(TransportConfig::Tcp(tcp)) = config.plan().transport() else { panic!("not TCP") };
     let endpoint = Endpoint::from(SocketAddr::from(([127, 0, 0, 1], tcp.bind_port)));
     let mut plan = config.plan().clone();
-    // With the id of TCPPING, so that A responds.
+    // B's discovery layer uses the protocol id of TCPPING, so that A's TCPPING responds to its
+    // requests.
     plan.protocols[1] = ProtocolConfig::discovery("FAULTY", ProtId::TCPPING, move || {
         PanicsOnPublish(endpoint.clone())
     });

@@ -80,8 +80,8 @@ fn partitions_merge_when_healed(kind: Kind) {
 fn tcp_coordinator_crash_is_verified_by_port_probe() {
     let config = config(Kind::Tcp).set("VERIFY_SUSPECT2", "timeout", "10m").expect("valid");
     let mut members = cluster(&config, 3);
-    // The first member has the lowest ports, so the other members listen within the port range that
-    // is probed for it.
+    // The survivors verify the crash by probing the port range of the killed member. It has the
+    // lowest ports, so their own listeners are in that range and must not be mistaken for it.
     members.remove(0).ch.kill();
     for m in &mut members {
         await_view(m, |v| v.members().len() == 2);

@@ -21,8 +21,8 @@ fn options() -> CallOptions {
     CallOptions { timeout: TIMEOUT, ..CallOptions::default() }
 }
 
-/// Never completes. It retains its wakers, because a handler that can no longer be woken is ended
-/// immediately.
+/// Never completes. It stores its wakers to keep the handler's task alive: an executor may drop a
+/// task that can no longer be woken, which would fail the RPC instead of leaving it pending.
 async fn never<T>() -> T {
     static WAKERS: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
     poll_fn(|cx| {

@@ -1,7 +1,8 @@
-//! Runs the [`SendWindows`] of a real channel for multicasts.
+//! Simulates how a channel admits multicasts, using the same [`SendWindows`] as a real channel.
 //!
-//! A send that has credit completes before the stack sees it, and consecutive admitted messages
-//! enter the stack as one message run, which the stack processes as a unit.
+//! A multicast is admitted if enough flow control credit is available. Its send then completes at
+//! once, before the stack sees the message. Consecutive admitted messages enter the stack as one
+//! message run, which the stack processes as a unit.
 
 use rgroups_core::node::{Node, QueueId, SendWindows, send_cost};
 use rgroups_core::types::send;
@@ -22,8 +23,9 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Admits the sends that the credit at the end of the last turn covers, and returns their ids.
-    /// The stack reports no result for them.
+    /// Admits the multicasts in `commands` for which there was enough credit at the end of the last
+    /// turn, and returns their operation ids. The ids are removed from the commands, so the stack
+    /// reports no result for these sends and the caller must record their completion.
     pub(super) fn admit(&mut self, node: &Node, commands: &mut VecDeque<Command>) -> Vec<OpId> {
         const QUEUE: QueueId = QueueId::Multicast;
         let update =

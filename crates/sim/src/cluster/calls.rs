@@ -220,7 +220,8 @@ impl Cluster {
 
     /// Records that `incarnation` submitted an RPC to its stack.
     pub(super) fn rpc_started(&mut self, incarnation: Incarnation, op: OpId) {
-        // A map's RPCs are checked as changes of that map.
+        // The replicated map also issues RPCs, with ids beyond those in `history.calls`. They are
+        // not recorded as RPCs, because they are checked as changes of the map.
         if rpc_index(op) < self.history.calls.len() as u64 {
             self.record(Some(incarnation), EventKind::RpcStarted(op));
         }

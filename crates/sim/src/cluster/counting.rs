@@ -38,8 +38,9 @@ impl Cluster {
             self.coverage.packet(fate, packet);
         }
         if let Some(first) = arrivals.iter().min() {
-            // A reordering is attributed to the overtaking datagram instead of the overtaken one.
-            // The receiver cannot tell the difference.
+            // This datagram arrives before one that was sent earlier. It is counted as `Overtaken`
+            // although it is the overtaking one, because the receiver sees the same reordering
+            // either way.
             let newest = self.newest_arrival.entry((from, to)).or_insert(*first);
             if *first < *newest {
                 self.coverage.packet(Fate::Overtaken, packet);

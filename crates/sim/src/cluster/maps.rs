@@ -22,7 +22,8 @@ pub(super) const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct SharedMap {
     pub(super) replicator: Replicator,
-    /// Whether the initial state has arrived, or no member existed to provide it.
+    /// Whether the map accepts changes. It does once its initial state transfer has completed, or
+    /// has found that no other member exists.
     open: bool,
     /// Pending changes, keyed by their current RPC.
     pub(super) changes: BTreeMap<OpId, PendingChange>,

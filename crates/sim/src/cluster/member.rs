@@ -153,7 +153,8 @@ impl Process {
     /// Returns the unconsumed bytes by sender.
     pub(super) fn unread_bytes(&self) -> Vec<(Uuid, u64)> {
         let mut by_sender: BTreeMap<Uuid, u64> = BTreeMap::new();
-        // State chunks have a separate limit.
+        // Chunks of a state transfer are left out, because they are limited and checked separately
+        // from messages (by `STATE.window`).
         for u in self.unread.iter().filter(|u| u.chunk.is_none()) {
             *by_sender.entry(u.from).or_default() += u.bytes;
         }

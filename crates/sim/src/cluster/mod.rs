@@ -420,7 +420,10 @@ impl Cluster {
             message.hints |= Hints::DONT_LOOPBACK;
         }
         let plan = &self.settings.plan;
-        // Overlapping sends are unordered, and NO_FC overtakes sends that wait for credit.
+        // Decide whether the oracles may expect this message to be delivered in order. With total
+        // order, a multicast opts out with NO_TOTAL_ORDER. Otherwise a NO_FC message is exempt if
+        // an earlier send of the same sender is still pending, because it does not wait for credit
+        // and may overtake that send.
         let overlaps = |earlier: &MessageId| {
             let earlier = self.history.message(*earlier);
             earlier.sender == sender && earlier.to.is_none() == multicast

@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 /// and its size.
 type Shape = (Uuid, bool, Kind, usize);
 
-/// See [`SentMessage::size`](crate::history::SentMessage::size).
+/// Returns the size in bytes that the history records for `message`. For objects and composites it
+/// is an upper bound on the encoded size; see
+/// [`SentMessage::size`](crate::history::SentMessage::size).
 pub(super) fn size(message: &Message) -> usize {
     /// Allowance in bytes for the addresses and RSVP headers that are added before encoding.
     const HEADER_ALLOWANCE: usize = 128;

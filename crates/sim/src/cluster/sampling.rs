@@ -65,9 +65,12 @@ impl Cluster {
         }
     }
 
-    /// Returns the members in the view of `incarnation` that have not delivered the messages of `of` up to
-    /// `upto`. A member whose own view does not contain `incarnation` is skipped, because its windows
-    /// start at a different seqno.
+    /// Returns the members that make a purge premature. `incarnation` has just purged the
+    /// multicasts of sender `of` up to seqno `upto`. The result lists the members of its view that
+    /// have not delivered them all, each with its highest delivered seqno.
+    ///
+    /// A member whose own view does not contain `incarnation` is skipped, because its windows start
+    /// at a different seqno.
     pub(super) fn lagging_members(
         &self,
         incarnation: Incarnation,
@@ -83,9 +86,9 @@ impl Cluster {
         else {
             return Vec::new();
         };
-        // Traces are read after the turn (event-loop iteration), so the purge may precede a view
-        // installed in the same turn. Members that this view brings back were not members at the
-        // time of the purge.
+        // Trace events are read after the turn (event-loop iteration), so the current view may have
+        // been installed after the purge, in the same turn. A member that this view merges back in
+        // was not a member at the time of the purge, and therefore does not count as lagging.
         let precedes_view = || {
             !self.history.facts_of(incarnation).any(|(_, f)| {
                 matches!(f.event, EventKind::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)

@@ -42,7 +42,8 @@ pub(super) struct StateRequest {
     request: u64,
     /// The requester.
     by: Uuid,
-    /// The state at the request's position in that queue.
+    /// The snapshot to respond with. It was taken when the request arrived, so it includes exactly
+    /// the multicasts delivered before the request.
     state: Bytes,
 }
 
@@ -96,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Returns whether a running member is waiting for a state.
+    /// Returns whether a running member has a state transfer that has not ended.
     #[must_use]
     pub fn fetches_are_pending(&self) -> bool {
         self.members.iter().filter_map(|m| m.process.as_ref()).any(|p| !p.fetches.is_empty())

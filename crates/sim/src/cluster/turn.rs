@@ -107,8 +107,9 @@ impl Cluster {
                 node.end_turn(local);
             });
             if stopped {
-                // The ending reported while the stack ran takes precedence over the one that `stop`
-                // causes.
+                // Stopping the stack produces final events and I/O, and may report the end of the
+                // process a second time. The first report is kept, because it gives the actual
+                // cause.
                 let later = self.drain_polls(incarnation, local);
                 ending = ending.or(later);
             }

@@ -1,5 +1,5 @@
-//! Coverage counters: the network faults that each message kind met, how waits ended, and which
-//! membership changes followed each other.
+//! Coverage counters: the network faults that affected each kind of message, how blocking
+//! operations ended, and which membership changes followed each other.
 //!
 //! A swarm (a batch of randomized runs) sums the counters of its seeds into tables. An empty cell
 //! is a case that no seed tested (O3).
@@ -16,7 +16,8 @@ use bytes::Bytes;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
 
-/// A fault or race that a message met in transit.
+/// A network fault or a race with a membership change that affected a message between its sending
+/// and its arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fate {
     /// The network lost the message.
@@ -62,8 +63,9 @@ impl Fate {
     }
 }
 
-/// Labels (protocol and header type) of the message kinds for which every swarm should cover every
-/// [`Fate`]. Other kinds get a row once a fate is recorded for them.
+/// The kinds of message, as protocol and header type, that a swarm should expose to every fault and
+/// race in [`Fate`]. They always have a row in the table, so that untested cases show as empty
+/// cells. Any other kind gets a row only once a message of that kind has been counted.
 const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_DIGEST_RSP, \
     GMS INSTALL_MERGE_VIEW, GMS JOIN_REQ, GMS JOIN_RSP, GMS LEAVE_REQ, GMS LEAVE_RSP, \
     GMS MERGE_REQ, GMS MERGE_RSP, GMS CANCEL_MERGE, GMS VIEW, GMS VIEW_ACK, MERGE3 INFO, \
@@ -84,7 +86,7 @@ pub struct Coverage {
 pub type Row = (String, Vec<u64>);
 
 impl Coverage {
-    /// Records `fate` for all messages of a packet.
+    /// Counts every message in `packet` as affected by the fault or race `fate`.
     pub(crate) fn packet(&mut self, fate: Fate, packet: &Bytes) {
         let Ok(frame) = Frame::decode(packet.clone()) else { return };
         for m in frame.messages() {

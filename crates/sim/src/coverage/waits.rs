@@ -36,9 +36,9 @@ pub enum Wait {
     LeaveTimedOut,
     /// A state transfer succeeded.
     StateReceived,
-    /// No other member existed to provide a state.
+    /// A state transfer ended without data, because the group had no other member.
     StateNoneAvailable,
-    /// None of the queried members provided a state.
+    /// A state transfer failed, because none of the members asked provided the application state.
     StateNoProvider,
     /// A state transfer timed out.
     StateTimedOut,

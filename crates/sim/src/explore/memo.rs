@@ -33,7 +33,8 @@ struct State {
     /// The node's next timer deadline.
     deadline: Option<Time>,
     view: Option<Arc<View>>,
-    /// Hash of the sequence of facts that the oracles have observed.
+    /// Hash of the sequence of facts (views, deliveries and other events) that the node has
+    /// reported so far. The oracles (invariant checkers) base their verdict on these facts.
     seen: u64,
 }
 
@@ -265,8 +266,9 @@ impl Memo {
     }
 }
 
-/// Extends the hash of observed facts. The oracles depend on their order, and also on the time of a
-/// `FlushIncomplete`.
+/// Returns the hash `seen` extended by `fact`. The hash must distinguish all histories that the
+/// oracles could judge differently, so it covers the order of the facts and, for a
+/// `FlushIncomplete`, also its time.
 fn seen_after(seen: u64, fact: &EventKind, now: Time) -> u64 {
     let mut h = DefaultHasher::new();
     (seen, format!("{fact:?}")).hash(&mut h);

@@ -193,14 +193,16 @@ impl World {
         }
     }
 
-    /// Returns a hash that distinguishes worlds with a different future, or with a past that an
-    /// oracle can tell apart.
+    /// Returns the hash by which the search recognises a state that it has already visited. Two
+    /// worlds have the same hash if they will behave identically and their nodes have reported the
+    /// same facts to the oracles (invariant checkers).
     pub(super) fn identity(&self, memo: &Memo) -> u64 {
         let mut h = DefaultHasher::new();
         for s in &self.sites {
             match s.alive {
                 true => (s.state, &s.notices).hash(&mut h),
-                // For a crashed node, only its observed facts matter.
+                // A crashed node takes no more steps, so its internal state is irrelevant. Only the
+                // facts that it reported before the crash can affect the verdict.
                 false => (u32::MAX, memo.seen(s.state)).hash(&mut h),
             }
         }

@@ -156,7 +156,8 @@ pub enum MapFact {
     Changed(usize, MapEnd),
     /// The replica is known to be current in this view.
     InStep(ViewId),
-    /// The replica, sampled at rest.
+    /// The content of the replica, sampled after all faults have ended and all messages have had
+    /// time to arrive.
     Copy(Replica),
 }
 
@@ -408,7 +409,8 @@ impl History {
     #[must_use]
     pub fn no_fc_bytes(&self, sender: Uuid) -> u64 {
         let sent = self.messages.iter().filter(|m| m.no_fc && self.id(m.sender) == sender);
-        // Multicasts and unicasts have separate allowances.
+        // A sender may bypass flow control by at most `NO_FC_ALLOWANCE` bytes of multicasts and as
+        // many bytes of unicasts, so the total is capped at twice the allowance.
         sent.map(|m| m.size as u64).sum::<u64>().min(2 * NO_FC_ALLOWANCE)
     }
 
@@ -464,8 +466,9 @@ impl History {
             .map(|(i, _)| i)
     }
 
-    /// Returns the position at which the incarnation was asked to leave, left or died. Guarantees
-    /// to a member end there.
+    /// Returns the position at which the incarnation was asked to leave, left or died, whichever
+    /// came first. The oracles do not require the group's guarantees to hold for it after that
+    /// position.
     #[must_use]
     pub fn departure_of(&self, incarnation: Incarnation) -> Option<usize> {
         self.facts

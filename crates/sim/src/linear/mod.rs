@@ -5,11 +5,14 @@
 //! "Linearizability", 1990).
 //!
 //! The search is that of Wing and Gong (1993) with the memoization of Lowe (2017). It proceeds
-//! depth-first over the operations that may come next, and never revisits a pair of linearized set
-//! and state. An indeterminate operation (it timed out, or its caller crashed) may take effect at
-//! any time after its invocation, or never. A path that reaches a position with a subset of another
-//! path's indeterminate operations therefore subsumes that path, and of two equal indeterminate
-//! operations only the earlier needs to be tried.
+//! depth-first over the operations that may come next. A *position* is the set of completed
+//! operations linearized so far, together with the resulting state of the object.
+//!
+//! An indeterminate operation (it timed out, or its caller crashed) may take effect at any time
+//! after its invocation, or never. This allows two kinds of pruning. A path is abandoned if an
+//! earlier path reached the same position using only a subset of its indeterminate operations,
+//! because the earlier path can still apply the others later. And of two equal indeterminate
+//! operations, only the one invoked first needs to be tried.
 //!
 //! A [`Model`] gives the sequential specification; [`models`] has a counter, a register, a map and
 //! a lock. Check independent objects separately: a history is linearizable if it is linearizable

@@ -70,7 +70,9 @@ fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
     }
     let began = h.leave_of(suspect)?;
     let (_, view) = h.views_of(suspect).pop()?;
-    // A member can have acted as coordinator only if all members ahead of it have departed.
+    // Find the departed members that may have coordinated the leave: a member can have done so only
+    // if all members ahead of it in the view have departed too. If one of them crashed after the
+    // leave began, the others may never have learned of the leave.
     let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| i < s.position);
     let mut coordinators =
         view.members.iter().filter_map(|m| h.incarnation_of(*m)).take_while(departed);

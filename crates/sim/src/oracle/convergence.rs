@@ -92,7 +92,8 @@ fn one_view(h: &History, position: usize) -> Vec<Violation> {
     found
 }
 
-/// A10: at rest no view contains a process that is not alive.
+/// A10: at `position`, which is after all faults have ended, no view contains a process that has
+/// ended.
 fn no_departed_members(h: &History, position: usize) -> Vec<Violation> {
     let has_departed = |m: &Uuid| match h.incarnation_of(*m) {
         Some(incarnation) => h.end_of(incarnation).is_some_and(|end| end < position),
@@ -134,7 +135,8 @@ fn no_transient_state(h: &History, position: usize) -> Vec<Violation> {
     found
 }
 
-/// B2: at rest, no member has a pending membership request.
+/// B2: at rest (after faults and sends have ended, with no message in flight), no member has a
+/// pending membership request.
 fn no_requests(h: &History) -> Vec<Violation> {
     let pending = h.facts.iter().filter_map(|f| match f.event {
         EventKind::RequestsPending(n) if n > 0 => Some((f.incarnation?, n)),

@@ -1,11 +1,11 @@
-//! Checks counters (J1 and K5).
+//! Checks that operations on replicated counters end in time (J1) and are linearizable (K5): each
+//! takes effect at one instant between its start and its end, and no acknowledged operation is
+//! lost.
 //!
-//! Every operation ends in time, and the operations on a counter are linearizable: each takes
-//! effect at one instant between its start and its end, and no acknowledged operation is lost.
-//!
-//! The checks apply to stacks with PRIMARY, whose primary views form one chain. If a quorum of
-//! restarted processes begins a new chain, the counters are reset, and later operations are not
-//! checked for linearizability.
+//! The checks apply to stacks with the PRIMARY protocol, in which each primary view succeeds the
+//! previous one, so that they form one chain. If a quorum of restarted processes forms a primary
+//! view without a predecessor, it begins a new chain. The counters are then reset, and later
+//! operations are not checked for linearizability.
 
 use super::objects::{Availability, Timeouts, not_linearizable};
 use super::{Limit, Violation, primary};
@@ -93,7 +93,7 @@ fn as_call(u: &CounterOperation<'_>, end: Time) -> Option<Call<CounterOp, i64>> 
             Some(Call { op, begun, ended: Some((at.0, *returned)) })
         }
         Some((_, Err(why))) if had_no_effect(why) => None,
-        // The value that was read was never observed.
+        // A read that returned no value has no effect and constrains nothing, so it is omitted.
         Some(_) | None if op == CounterOp::Get => None,
         Some(_) | None => Some(Call { op, begun, ended: None }),
     }

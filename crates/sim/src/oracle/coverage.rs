@@ -95,7 +95,8 @@ impl<'a> Index<'a> {
         index
     }
 
-    /// Returns whether the acknowledgement of `sync_op` by `member` also covers `m`.
+    /// Returns whether the acknowledgement of `sync_op` by `member` also guarantees that `member`
+    /// has the earlier message `m`.
     fn covers(&self, h: &History, sync_op: &SyncOp<'_>, m: MessageId, member: Incarnation) -> bool {
         let sent = h.message(m);
         match sync_op.kind {
@@ -180,7 +181,8 @@ fn has_earlier_messages(
             };
             let held =
                 !consumes && obligations.transfers.is_fetching(member, *accepted..sync_op.ended);
-            // A flush does not wait for the messages of a member that has left the caller's view.
+            // A flush does not wait for the messages of a member that has left the caller's view,
+            // so the case is also exempt if the sender of `m` was separated from the caller.
             let limit = obligations
                 .limit(*m, member, *accepted, sync_op.ended)
                 .or_else(|| obligations.limit(*m, sync_op.caller, *accepted, sync_op.ended))
@@ -219,9 +221,11 @@ fn has_drained_queue(
     )
 }
 
-/// H6: a member that failed to process a covered message is not listed as having acknowledged,
-/// unless another operation of the same kind has reported a failure of that member since, or may
-/// still do so.
+/// H6: a member that failed to process a message that the operation covers is not listed as having
+/// acknowledged.
+///
+/// A failure need only be reported once. It suffices that another operation of the same caller and
+/// kind (send or flush) reports it, if that operation began before this one ended.
 fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec<Violation> {
     let is_flush = |c: &SyncOp<'_>| matches!(c.kind, SyncKind::Flush(_));
     let mut found = Vec::new();
@@ -237,7 +241,8 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
         let mut others =
             index.sync_ops.iter().filter(|c| c.caller == sync_op.caller).filter(reports);
         let reported = others.any(|c| is_flush(c) == is_flush(sync_op) && c.began <= sync_op.ended);
-        // A view that separates the two members resets the state that each keeps for the other.
+        // A view that separates the two members resets the state that each keeps for the other, so
+        // an unreported failure may be forgotten.
         let (caller, failed) = (h.id(sync_op.caller), h.id(*member));
         let separated = |of: Incarnation, other| {
             let views = h.views_of(of);
@@ -245,7 +250,8 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
             let mut during = views[first..].iter().take_while(|(i, _)| *i < sync_op.ended);
             during.any(|(_, v)| !v.contains(other) || v.reunites(caller, failed))
         };
-        // An earlier send holds the report, and its caller crashed before it returned.
+        // The failure may have been reported to an earlier synchronous send that never returned
+        // because the caller crashed. The history then does not show the report.
         let held = |own: MessageId| {
             let is_open = |k: &MessageId| !index.returned.contains_key(k);
             (m.0..own.0).map(MessageId).filter(is_open).map(|k| h.message(k)).any(|k| {

@@ -8,7 +8,8 @@ use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
 
-/// How long FD_SOCK2 may take to close the ring after a departure, including verification.
+/// How long FD_SOCK2, in which each member monitors the next one in a ring, may take to reconnect
+/// the ring after a departure, including the verification of the suspicion.
 const RING_REPAIR: Duration = Duration::from_secs(4);
 
 /// Checks that a witnessed crash does not wait for the heartbeat timeout (A13) and that leaves are
@@ -76,8 +77,9 @@ fn witnessed_crashes_are_detected_promptly(
             EventKind::Trace(Trace::Suspected { member, why, .. })
                 if witnessed.contains(member) =>
             {
-                // Every verification is checked, because the member that ran an earlier one may
-                // have left.
+                // Every verified suspicion of the crashed member is checked, not only the first,
+                // because the member that verified an earlier one may have left before acting on
+                // it.
                 let prompt = !matches!(why, Evidence::Silence(_));
                 let since = before(f.at, bounds.merge());
                 let mut spans = faults.spans().iter();

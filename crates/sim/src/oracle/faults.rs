@@ -170,8 +170,9 @@ pub(crate) fn imprecision(of: Duration) -> Duration {
     of / 40 + Duration::from_millis(10)
 }
 
-/// Returns the longest turn delay on the host of this incarnation. A process that starts on a slow
-/// host is slow too.
+/// Returns the longest delay that a slowdown fault added to each turn on the host of this
+/// incarnation. A slowdown applies to the host, so it also affects processes that start there
+/// later.
 pub(crate) fn slowest(h: &History, incarnation: Incarnation) -> Duration {
     let host = |l: Incarnation| h.incarnations[l.0].host;
     let slowed = h.facts.iter().filter_map(|f| match f.event {

@@ -32,7 +32,8 @@ limits! {
     SeparatedMembers = "separated-members",
     /// The sender crashed, so its last messages may not reach any member.
     CrashedSender = "crashed-sender",
-    /// `close` reported that messages had not arrived, or the leave was not confirmed.
+    /// `close` reported that some of the member's messages had not reached their receivers, or the
+    /// leave was not confirmed.
     IncompleteClose = "incomplete-close",
     /// A fault kept the confirmation from reaching a leaving member, or the member had not finished
     /// joining.
@@ -46,15 +47,18 @@ limits! {
     /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail (the last multicasts of
     /// a departed member).
     NoTailRepair = "no-tail-repair-with-nakack4",
-    /// The end of a sequencer's stream was lost, and an event reported the loss.
+    /// The last messages that a departed sequencer had ordered were lost, and an event reported the
+    /// loss.
     LostSequencerTail = "lost-sequencer-tail",
     /// A member raised `NotSynchronous`.
     UnsynchronizedView = "unsynchronized-view",
     /// A merge removed a member, and the other subgroups cannot be asked about its tail.
     TailInMerge = "tail-of-a-member-removed-by-a-merge",
-    /// The survivors did not receive a removed member's multicasts from the same point on.
+    /// The survivors began to receive a removed member's multicasts at different seqnos, so they
+    /// cannot agree on its tail.
     TailWithoutCommonStart = "tail-without-a-common-start",
-    /// A multicast was ordered before a merge on one side, and again after it.
+    /// A multicast was ordered by the sequencer of one partition before a merge, and ordered again
+    /// after the merge.
     OrderedOnBothSides = "ordered-on-both-sides-of-a-merge",
     /// The member skipped the view in which a multicast was ordered.
     OrderedInSkippedView = "ordered-in-a-skipped-view",
@@ -72,13 +76,14 @@ limits! {
     Backpressure = "backpressure",
     /// A paused process cannot notice that a timeout has expired.
     PausedProcess = "paused-process",
-    /// A live member could not respond while it was being verified.
+    /// A fault kept a live member from responding while a suspicion of it was being verified.
     UnresponsiveMember = "unresponsive-member",
     /// Members that could not reach each other installed different views.
     ConcurrentViews = "concurrent-views",
     /// The network was cut in one direction only, or between some pairs only.
     PartialConnectivity = "partial-connectivity",
-    /// A sender that has excluded a receiver no longer waits for it.
+    /// A sender that has excluded a receiver no longer waits for it, so the receiver's buffers can
+    /// exceed their bounds.
     ExcludedReceiver = "memory-of-an-excluded-receiver",
     /// Control messages do not wait for capacity in a send window.
     ControlTraffic = "control-traffic-in-a-full-window",
@@ -86,9 +91,11 @@ limits! {
     CreditDrift = "credit-drift",
     /// Faults cause retransmissions and requests that turn out to be unnecessary.
     RedundantRetransmissions = "redundant-retransmissions",
-    /// The receiver took the state of a provider that never had the message, and reported the loss.
+    /// The receiver fetched its state from a provider that never had the message, and reported the
+    /// loss.
     IncompleteProvider = "incomplete-state-provider",
-    /// The member was waiting for a state, which holds back its multicasts and views.
+    /// The member was waiting for a state transfer, during which multicasts and views are withheld
+    /// from its application.
     HeldBackByState = "delivery-during-a-state-transfer",
     /// The response to a failed state request was taken as the response to the next one.
     LateStateResponse = "late-state-response",
@@ -96,7 +103,8 @@ limits! {
     LeavingMinority = "leaving-a-minority",
     /// Half or more of the last primary view crashed.
     LostMajority = "lost-majority",
-    /// A quorum of restarted processes founded a new chain of primary views.
+    /// A quorum of restarted processes formed a primary view that does not succeed the previous
+    /// one.
     QuorumRestart = "quorum-restart",
     /// Every up-to-date replica of a map was lost.
     LostReplicas = "lost-replicas",

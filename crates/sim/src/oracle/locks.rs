@@ -1,12 +1,14 @@
-//! Checks locks (invariants K1 to K4).
+//! Checks distributed locks: mutual exclusion, fencing tokens, availability and timeouts
+//! (invariants K1 to K4).
 //!
-//! The checks apply to stacks with PRIMARY, whose primary views form one chain. If a quorum of
-//! restarted processes begins a new chain, mutual exclusion (K1) and increasing fencing tokens (K2)
-//! hold within each chain.
+//! The checks apply to stacks with the PRIMARY protocol, in which each primary view succeeds the
+//! previous one, so that they form one chain. If a quorum of restarted processes begins a new
+//! chain, mutual exclusion (K1) and increasing fencing tokens (K2) hold only within each chain.
 //!
 //! A member holds a lock from the grant until it releases the lock, is notified of its loss, or
-//! ends. A process that was paused or slow meanwhile holds the lock only until its lease on the
-//! last primary view expires, although it learns of that later.
+//! ends. A member may treat its view as primary only for a limited, renewable time: its *lease*. A
+//! process that was paused or slow loses the lock when that lease expires, although it learns of
+//! the loss later.
 
 use super::faults::{FaultKind, FaultSpan, Faults, slowest};
 use super::objects::{Availability, Timeouts};
@@ -48,8 +50,8 @@ struct Hold<'a> {
     attempt: &'a Attempt<'a>,
 }
 
-/// Checks mutual exclusion (K1), increasing fencing tokens (K2), availability at rest (K3) and
-/// timeouts (K4).
+/// Checks mutual exclusion (K1), increasing fencing tokens (K2), availability once faults have
+/// ended and the group has converged (K3), and timeouts (K4).
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
     let attempts = attempts(h);
@@ -131,7 +133,8 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
             }) => {
                 let until = lease_ends.entry(by).or_default();
                 *until = (*until).max(f.at + *lasts);
-                // The lease was renewed just in time, according to the member's own clock.
+                // A renewal that is late by no more than the clock drift was in time according to
+                // the member's own clock, so the lease does not count as expired.
                 let in_time = |w: &&mut Attempt<'_>| f.at.since(w.lease_end) <= DRIFT_TOLERANCE;
                 attempts
                     .iter_mut()
@@ -147,7 +150,8 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
     }
     let faults = Faults::of(h);
     for w in &mut attempts {
-        // Covers a member that has no further facts after its lease expired.
+        // The loop above notices an expired lease only at the member's next fact. Apply the expiry
+        // here for a member that has no further facts.
         let last = lease_ends.get(&w.by).copied().unwrap_or(FOREVER);
         if w.held_until > last && w.ended.is_some() {
             w.lease_end = w.lease_end.min(last);
@@ -204,7 +208,7 @@ fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<
 }
 
 /// K4: an attempt ends by its timeout, unless its process is paused. An attempt with a zero timeout
-/// may take ten seconds for its request.
+/// does not wait for the lock, but may wait up to ten seconds for the response to its request.
 fn late(h: &History, attempts: &[Attempt<'_>]) -> Vec<Violation> {
     const TRY_LOCK_TIMEOUT: rgroups_core::Duration = rgroups_core::Duration::from_secs(10);
     let timeouts = Timeouts::of(h);

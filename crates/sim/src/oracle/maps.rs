@@ -1,7 +1,8 @@
-//! Checks replicated maps (K6), in stacks whose minorities refuse operations.
+//! Checks replicated maps (K6), in stacks in which members outside the primary view refuse
+//! operations.
 //!
-//! The changes of a map are linearizable, and at rest every replica in the primary view equals
-//! their result.
+//! The changes of a map are linearizable. At rest (after faults and operations have ended), every
+//! replica in the primary view equals the result of those changes.
 //!
 //! A map exists only in memory. If the group continues in a view in which no member has had the
 //! latest replica, the map is reset, and from then on only the equality of the replicas is checked.

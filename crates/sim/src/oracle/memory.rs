@@ -4,9 +4,10 @@
 //! is closed.
 //!
 //! The leak check (F5) counts the handles that a driver would hold for a process: its connections
-//! and its single timer (there are no tasks). Leaks over many connects and disconnects are ruled
-//! out per incarnation: it ends without handles, and at rest it has no more than its peers require,
-//! however many peers have joined and left.
+//! and its single timer (there are no tasks). Two checks on each incarnation rule out leaks over
+//! many connects and disconnects. The incarnation must have no handles when it ends. Once faults
+//! and sends have ended, it must have no more handles than its peers require, however many peers
+//! have joined and left.
 
 use super::faults::member_violation;
 use super::{Conditions, Limit, Violation, exclusions, tally};
@@ -46,7 +47,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
                     assembling.insert(incarnation, *bytes);
                 }
             }
-            // `Unread` is the last fact of a sample.
+            // `Unread` is the last fact of a sample, so the member's total is now complete.
             EventKind::Unread(list) => {
                 let unread: u64 = list.iter().map(|(_, bytes)| bytes).sum();
                 let sum = buffered.remove(&incarnation).unwrap_or_default() + unread;
@@ -113,9 +114,10 @@ fn multicast_ceiling(c: &Conditions) -> u64 {
 
 /// F2: the total of all buffers is bounded.
 ///
-/// The ceiling is that of retained multicasts (F1) plus, for each peer and both pools, the credit
-/// for sent data, for received data, and for the extra unread data that is allowed in the first
-/// view of a pair or while operations wait (E7).
+/// The ceiling is that of retained multicasts (F1) plus three times the maximum credit for each
+/// peer and each pool (multicast and unicast): once for sent data, once for received data, and once
+/// for unread data beyond the credit (E7). A receiver can hold such data just after a join, or when
+/// it grants credit in advance because its application is blocked in an operation and cannot read.
 fn all_buffers(
     h: &History,
     c: &Conditions,
@@ -125,7 +127,8 @@ fn all_buffers(
 ) -> Option<Violation> {
     const POOLS: u64 = 2;
     const SENT_RECEIVED_AND_GRANTED_IN_ADVANCE: u64 = 3;
-    // Members may keep sending to a departed member for a while.
+    // Members may keep sending to a departed member for a while, so every incarnation of the run
+    // counts as a peer.
     let peers = (h.incarnations.len() as u64).max(c.members);
     let each = POOLS * SENT_RECEIVED_AND_GRANTED_IN_ADVANCE * (c.max_credits + c.largest_message);
     let ceiling = multicast_ceiling(c) + peers * each;
@@ -149,8 +152,8 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
         match f.event {
             EventKind::Handles { connections, timer } => {
                 let previous = last.insert(incarnation, (connections, timer));
-                // A leak appears in consecutive samples, but the connection attempts of a discovery
-                // round appear in only one.
+                // Use the minimum of two consecutive samples. A leak appears in both, but the
+                // connection attempts of a discovery round appear in only one.
                 if quiet.zip(end).is_some_and(|(quiet, end)| (quiet..end).contains(&i)) {
                     at_rest.insert(
                         incarnation,

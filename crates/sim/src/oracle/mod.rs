@@ -124,7 +124,9 @@ pub struct Windows {
 /// Runs the oracles and returns the violations, at most three per invariant.
 #[must_use]
 pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
-    // Both are `h` itself unless a state transfer held back views.
+    // A state transfer withholds views from the application. These two histories have each such
+    // view at the position at which the stack installed it; `installed` also has the views that the
+    // application never saw. Without state transfers, both are `h` itself.
     let (seen, installed) = (&in_stack_order(h, Views::Seen), &in_stack_order(h, Views::Installed));
     let mut found = Vec::new();
     found.extend(livelocks_and_panics(h));

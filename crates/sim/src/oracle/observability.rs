@@ -36,13 +36,14 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
     };
     h.views_of(incarnation).windows(2).find_map(|pair| {
         let ((_, before), (at, view)) = (&pair[0], &pair[1]);
-        // A merge needs no other cause, even if this member did not take part in it.
+        // A merged view may drop members without a suspicion or a leave, even if this member did
+        // not take part in the merge.
         if view.is_merge() {
             return None;
         }
         let follows = view.id.id == before.id.id + 1;
-        // A successor that missed the view with a joining member does not exclude that member,
-        // because it never knew of it.
+        // A new coordinator that missed the view in which a member joined never knew of that
+        // member. Its next view omits the member without any suspicion, so the case is exempt.
         let of_creator = h.views_of(h.incarnation_of(view.id.creator)?);
         let rival =
             |v: &rgroups_core::View| v.is_merge() && v.id.id == before.id.id && v.id != before.id;
@@ -64,7 +65,9 @@ fn hidden_merge(h: &History, incarnation: Incarnation) -> Option<Violation> {
     h.views_of(incarnation).windows(2).find_map(|pair| {
         let (before, view) = (&pair[0].1, &pair[1].1);
         removed.extend(before.without(view));
-        // A joining member that was removed before it received the JOIN response joins again.
+        // A joining member that was removed before it received the JOIN response joins again in an
+        // ordinary view. Only a member that had installed a view with this one must return by a
+        // merge.
         let had_view = |m: Uuid| {
             let its_views = h.incarnation_of(m).map(|l| h.views_of(l)).unwrap_or_default();
             its_views.iter().any(|(_, v)| v.id.id <= before.id.id && v.contains(h.id(incarnation)))

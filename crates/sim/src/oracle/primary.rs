@@ -1,7 +1,9 @@
 //! Checks primary views in stacks with PRIMARY (invariants P1 to P3).
 //!
-//! There are never two primary views at once, primary views form one chain, and at rest every
-//! member knows that its view is primary.
+//! There are never two primary views at once, and each primary view succeeds the previous one, so
+//! that they form one *chain*. At rest (after faults and sends have ended), every member knows that
+//! its view is primary. A member *trusts* a view while it holds a time-limited lease on the view's
+//! primary status.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
@@ -63,7 +65,7 @@ fn leases(h: &History) -> Vec<Lease> {
 }
 
 /// The chains of primary views. Restarted processes can begin a new one; see [`parent`]. A view
-/// that joins two chains continues neither.
+/// with members from two different chains also counts as the start of a new chain.
 pub(super) struct Chains {
     by_view: BTreeMap<ViewId, usize>,
     leases: Vec<Lease>,
@@ -91,11 +93,13 @@ impl Chains {
     }
 }
 
-/// Returns the primary view that `formed[i]` continues: the latest one with which it shares a
-/// member.
+/// Returns the primary view that `formed[i]` continues: the latest earlier one with which it shares
+/// a member.
 ///
-/// A view continues none if restarted processes completed a static quorum that shares no member
-/// with a later primary view.
+/// Returns `None` if the view begins a new chain. That is the case if it shares no member with an
+/// earlier primary view. With a static quorum, it is also the case if the view reaches the quorum
+/// only by counting restarted processes, and a newer primary view has formed without any of its
+/// members.
 fn parent<'a>(h: &History, formed: &[(usize, &'a View)], i: usize) -> Option<&'a View> {
     let (earlier, view) = (&formed[..i], formed[i].1);
     let at = earlier.iter().rposition(|(_, v)| v.members.iter().any(|m| view.contains(*m)))?;
@@ -113,10 +117,12 @@ pub(super) fn new_chain_start(h: &History) -> Option<Time> {
     Some(h.facts[formed[new].0].at)
 }
 
-/// Returns the primary views, each with the position at which its formation was first reported.
+/// Returns the primary views, each with the position (index in `History::facts`) at which its
+/// formation was first reported.
 ///
-/// A view forms when all members have agreed, but a paused leader may report that after a successor
-/// has formed. Such a view keeps its place in the chain, provided that no member trusts it.
+/// A view forms when all members have agreed, but a paused leader may report that only after a
+/// successor has formed. Such a view is listed before its successor, provided that no member ever
+/// trusted it.
 fn formed(h: &History) -> Vec<(usize, &View)> {
     let views: BTreeMap<ViewId, &View> = h
         .facts
@@ -226,11 +232,12 @@ fn broken_chain(h: &History) -> Vec<Violation> {
             tally::violates("P2", false, Some(Limit::QuorumRestart));
             continue;
         };
-        // The old chain may continue alongside a new one.
+        // After a restart has begun a new chain, the old chain may continue alongside it. The
+        // predecessor is then the view that shares a member with `next`, not the latest one.
         let two_chains = new_chain_start(h).is_some_and(|since| since <= h.facts[*last_at].at);
         let before = if two_chains { related } else { last };
-        // A member of the view agreed to it and counts, even if it left before the last member
-        // agreed.
+        // A member of `next` voted for it, so it counts unless it had given up its vote before the
+        // view was first installed. It counts even if it left before the last member voted.
         let installed = first_installed(h, next.id).unwrap_or(*at);
         let base = voters(before, |m| match next.contains(m) {
             true => !h.incarnation_of(m).is_some_and(|l| has_given_up_vote(h, l, installed)),
@@ -276,7 +283,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     views.retain(|v| Some(v.id) >= last);
     views.sort_by_key(|v| v.id);
     let faults = Faults::of(h);
-    // A leave lowers the majority only if the survivors learned of it.
+    // A member that left is removed from the majority calculation only if the survivors learned of
+    // its leave.
     let left_visibly = |m: Uuid| {
         let Some(incarnation) = h.incarnation_of(m) else { return false };
         let (Some(leave_began), Some(end)) = (h.departure_of(incarnation), h.end_of(incarnation))
@@ -298,7 +306,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
             && faults.none_in(h.facts[leave_began].at, h.facts[end].at)
     };
     let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !left_visibly(m)), &survivors);
-    // A view that could not succeed the last primary one was never a candidate.
+    // A later view that did not retain enough members of the last primary view cannot have become
+    // primary, so the survivors need not succeed it.
     let base = views.iter().find(|v| Some(v.id) == last);
     let left = |m: Uuid| h.incarnation_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
     let succeeds =
@@ -308,8 +317,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
         if base.is_none_or(|b| succeeds(b, v)) && is_lost(v) {
             return true;
         }
-        // A survivor that agreed to `v` is also bound by a predecessor that no survivor trusted,
-        // which may belong to another chain.
+        // A survivor that agreed to `v` must also succeed the primary view before `v`, even if no
+        // survivor trusted that view, and even if it belongs to another chain.
         let earlier = formed.iter().map(|(_, f)| *f).filter(|f| f.id < v.id);
         match earlier.filter(|f| f.members.iter().any(|m| v.contains(*m))).max_by_key(|f| f.id) {
             Some(f) => succeeds(f, v) && (is_lost(v) || Some(f.id) > last && is_lost(f)),
@@ -319,7 +328,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     if views.iter().any(|v| blocks(v)) {
         return Some(Limit::LostMajority);
     }
-    // Survivors of two chains must succeed the last view of both.
+    // Survivors from two different chains must succeed the last view of both chains, which may be
+    // impossible, so the case is exempt.
     let chains = Chains::of(h);
     let of_survivors: Vec<usize> =
         alive.iter().filter_map(|l| chains.at(*l, h.facts[rest].at)).collect();
@@ -327,7 +337,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
 }
 
 /// Returns whether the member gave up its vote before position `end`. A closing member keeps its
-/// vote until its accepted messages have arrived.
+/// vote until the messages that it accepted for sending have reached their receivers and it starts
+/// to leave.
 fn has_given_up_vote(h: &History, incarnation: Incarnation, end: usize) -> bool {
     let leaving =
         |w: &EventKind| matches!(w, EventKind::Trace(Trace::Membership { state: "leaving" }));

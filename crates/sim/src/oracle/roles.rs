@@ -1,5 +1,5 @@
 //! Checks the coordinator role: a coordinator has only one successor (A7), and there is exactly one
-//! coordinator at rest (A16).
+//! coordinator once faults have ended and the group has converged (A16).
 
 use super::bounds::Bounds;
 use super::convergence::alive_at;
@@ -32,11 +32,11 @@ struct Installed {
     by: Vec<(Incarnation, Time)>,
 }
 
-/// A7: members that belong to two different views with the same number all install the same one,
-/// unless a fault or a suspicion could have separated them.
+/// A7: if two different views have the same number, the members that are listed in both must all
+/// install the same one, unless a fault or a suspicion could have separated them.
 ///
-/// A fault takes effect within the time of a view change, so members count as connected only after
-/// that long without one.
+/// A fault can take as long as a view change to affect the views, so members count as connected
+/// only if there was no fault for that long.
 fn single_successor(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let suspicions: Vec<Time> = h
         .facts

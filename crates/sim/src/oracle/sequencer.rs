@@ -67,7 +67,8 @@ struct Transition {
     before: BTreeSet<MessageId>,
     /// The messages delivered in `view`.
     within: BTreeSet<MessageId>,
-    /// The limit under which this member may disagree with the others.
+    /// The documented exemption, if any, under which this member's deliveries may differ from the
+    /// others'.
     limit: Option<Limit>,
 }
 
@@ -120,8 +121,8 @@ fn difference(
             let message = h.message(**m);
             let unfragmented = message.size as u64 <= c.frag_size;
             let sent_in_view = sent_in.get(*m) == Some(&lacks.view.id);
-            // Without view synchrony, a lagging member can deliver in this view what the others
-            // delivered before `lacks` joined.
+            // Without view synchrony, a lagging member can deliver in this view a message that the
+            // others delivered before `lacks` joined. `lacks` need not deliver such a message.
             let joined = h.views_of(lacks.incarnation).first().map(|(_, v)| v.id.id);
             let early = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
             let merged = lacks.view.reunites(h.id(lacks.incarnation), h.id(message.sender));
@@ -195,7 +196,8 @@ fn changes(h: &History, incarnation: Incarnation) -> Vec<Time> {
     views.windows(2).filter_map(change).collect()
 }
 
-/// Returns the start and end times of the member's ordered multicasts that complete on admission.
+/// Returns the start and end times of the member's ordered multicasts, except for synchronous
+/// sends. These sends complete as soon as flow control admits the message.
 fn sends(h: &History, incarnation: Incarnation) -> Vec<(MessageId, Time, Time)> {
     let mut sends: BTreeMap<MessageId, (Time, Time)> = BTreeMap::new();
     for (_, f) in h.facts_of(incarnation) {

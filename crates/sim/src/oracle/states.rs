@@ -19,8 +19,8 @@ struct Fetch<'a> {
     began: usize,
     /// The timeout of the request.
     within: Duration,
-    /// The position and the result of the request's end. `taken` is the state that the application
-    /// received just before.
+    /// The position at which the request ended, and its result. `taken` lists the multicasts
+    /// contained in the state that the application received just before that.
     ended: Option<(usize, &'a StateEnded)>,
     taken: Option<&'a [MessageId]>,
 }
@@ -46,9 +46,9 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     found
 }
 
-/// I2: a member reports messages as missing from its state only if the state lacks that many
-/// messages of their sender. The history does not record which RPCs a state contains, so each RPC
-/// counts as lacking.
+/// I2: if a member reports that `count` messages of a sender are missing from a transferred state,
+/// the state lacks at least that many. The history does not record which RPCs a state contains, so
+/// every RPC of the sender is assumed to be missing.
 fn false_report(
     h: &History,
     position: usize,
@@ -162,8 +162,9 @@ impl Fetch<'_> {
         self.requests(h, provider, since).into_iter().find(|i| known(h, provider, *i) == taken)
     }
 
-    /// Returns the start of the unbroken series of failed requests that this one repeats, or its
-    /// own start.
+    /// Returns the position at which the first of the requester's consecutive failed requests
+    /// before this one began. Returns this request's own start if it does not follow a failed
+    /// request.
     fn first_attempt(&self, fetches: &[Fetch<'_>]) -> usize {
         let earlier = fetches.iter().filter(|f| f.by == self.by && f.began < self.began);
         earlier.rev().take_while(|f| f.taken.is_none()).last().map_or(self.began, |f| f.began)
@@ -270,10 +271,11 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
         EventKind::Delivered { message, multicast: true, .. } => Some(*message),
         _ => None,
     });
-    // The requester need not receive its own multicasts.
+    // The requester need not receive its own multicasts, so they are not checked.
     let due = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
-    // The requester delivered the message before the state, and reported the loss when the message
-    // was ordered again.
+    // Exempts a message that was ordered on both sides of a merge. The requester delivered it
+    // before the transfer, which then replaced its state. When the message was ordered again, the
+    // requester did not deliver it a second time, and reported it as missing instead.
     let undone = |m: &MessageId| {
         let own = || h.facts_of(fetch.by).take_while(|(i, _)| *i < rest);
         let delivered = own().any(|(i, f)| {

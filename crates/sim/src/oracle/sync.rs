@@ -199,7 +199,8 @@ fn outlives_receivers(
     let leaves = leaves.map(|(i, _)| i.max(wait.from));
     let since = nothing_awaited_since(h, wait, p, arrived).into_iter().chain(leaves).min()?;
     let since = h.facts[since].at;
-    // The bound is that for excluding a failed member, because that view change ends the send.
+    // Allow the time needed to exclude a failed member, because the send may end only with the view
+    // that excludes it.
     let allowed = limits.bounds.view_change() + limits.bounds.merge_timeout + TAIL_REPAIR;
     let deadline = limits.faults.deadline(since.max(limits.lossless), None, allowed);
     let gone = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
@@ -227,8 +228,8 @@ fn nothing_awaited_since(
         possible.flat_map(|(_, v)| addressees(h, wait.message, v)).collect();
     for m in awaited {
         let key = (m, wait.message);
-        // The sender's loopback copy counts on delivery, unless the sender is an explicit
-        // destination.
+        // The sender's own copy counts as soon as it is delivered. The send waits for the sender's
+        // application to consume it only if the sender is an explicit destination.
         let consumes = wait.level == SyncLevel::OnDeliver && (m != own || sent.to.is_some());
         let has = if consumes { p.taken.get(&key) } else { p.delivered.get(&key) };
         let end = h.incarnation_of(m).and_then(|l| h.end_of(l));
@@ -271,7 +272,8 @@ fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> O
         return Some(violation(h, ended_send.key(), "H2", text));
     }
     let has = |m: &&Uuid| match ended_send.level {
-        // The message is in a receive window, which the history does not show.
+        // This level only requires the message to be in a receive window. The history does not show
+        // that, so the acknowledgement cannot be checked.
         SyncLevel::OnReceive => true,
         // The sender acknowledges its loopback copy on receipt, whether or not it was delivered.
         SyncLevel::OnContiguous => {
@@ -312,7 +314,8 @@ fn lists_addressees(
     ended_send: &EndedSend<'_>,
     arrived: Option<Time>,
 ) -> Option<Violation> {
-    // The application receives the outcome just before the view that ended the send.
+    // The application receives the outcome just before the view that ended the send, so views are
+    // selected by time, not by position, in order to include that view.
     let ended = h.facts[ended_send.to].at;
     let views = views_from(h, ended_send.sender, ended_send.from, ended);
     let sent_by = arrived.map_or(ended, |at| at.min(ended));

@@ -2,8 +2,9 @@
 //! same reliable multicasts between them, even if the first is a merged view, or raise
 //! `NotSynchronous`.
 //!
-//! The event is checked too, as `C11b/event`: it is a violation unless deliveries differed or a
-//! documented limit applied. Every synchronous view change counts as a case.
+//! False alarms are checked too, as `C11b/event`: raising `NotSynchronous` is a violation unless
+//! deliveries differed or a documented limit (exemption) applied. The statistics count every
+//! synchronous view change as a case, with or without the event.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
@@ -39,7 +40,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if periods.is_empty() {
         return Vec::new();
     }
-    // Members that are still in a view when the run ends have no deliveries outstanding.
+    // Members that are still in a view when the run ends have no deliveries outstanding, so their
+    // last views can be compared too.
     let alive = h.phase(Phase::End).map(|end| alive_at(h, end)).unwrap_or_default();
     let mut by_views: BTreeMap<(ViewId, Option<ViewId>), Vec<&ViewPeriod>> = BTreeMap::new();
     for period in periods.iter().filter(|s| s.next.is_some() || alive.contains(&s.incarnation)) {
@@ -57,8 +59,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// Checks `NotSynchronous` events. Views must be at the positions at which the stack installed
-/// them.
+/// Checks that no `NotSynchronous` event was raised without cause. In `h`, each view must be at the
+/// position at which the stack installed it, not where the application saw it.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
     let periods: Vec<ViewPeriod> = h.all_incarnations().flat_map(|l| periods(h, l)).collect();
     let faults = Faults::of(h);
@@ -75,7 +77,8 @@ fn event(h: &History, incarnation: Incarnation, view: ViewId) -> Option<usize> {
     h.facts_of(incarnation).find(|(_, f)| names_it(&f.event)).map(|(i, _)| i)
 }
 
-/// Checks the `NotSynchronous` for the view of `period`, or counts whether one would be accepted.
+/// Checks that a `NotSynchronous` event for the view of `period` had a cause. If there was no
+/// event, only records in the statistics whether a limit would have excused one.
 fn false_event(
     h: &History,
     c: &Conditions,
@@ -130,14 +133,17 @@ fn false_event(
     };
     let timed_out = until >= since + MIN_REPORT_WAIT;
     let follows_merge = || views.iter().any(|(i, v)| *i <= period.span.start && v.is_merge());
-    // The traces of a turn (one event-loop iteration) are recorded before its views, so the order
-    // comes from the traces.
+    // Determine whether the event followed the view's installation. Within a turn (one event-loop
+    // iteration), traces are recorded before view events, so the installation's position is taken
+    // from the `ViewPassed` trace.
     let passes = |w: &EventKind| matches!(w, EventKind::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
     let is_in_turn = |f: &Fact| f.at == h.facts[period.span.start].at;
     let passed = h.facts_of(incarnation).filter(|(_, f)| passes(&f.event) && is_in_turn(f)).last();
     let installed = passed.map_or(period.span.start, |(i, _)| i.min(period.span.start));
     let limit = if raised.is_some_and(|i| i > installed) {
-        // The sender need not deliver the message: it may have disabled loopback, or depart first.
+        // An event after the installation reports a message that was ordered again after a merge.
+        // The history may not show a second delivery: the sender may have disabled loopback, or may
+        // depart first.
         (c.ordered && follows_merge()).then_some(Limit::OrderedOnBothSides)
     } else if timed_out && was_unreachable(h, faults, &members, since, until) {
         Some(Limit::UnsynchronizedView)
@@ -217,8 +223,9 @@ fn difference(
     sent_in: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
-    // Returns the limit under which `lacks` need not have delivered `m` in the view, or `Err` if it
-    // is not due `m` or has it from a state.
+    // Returns the limit under which `lacks` need not have delivered `m` in the view. Returns `Err`
+    // if the difference is irrelevant: `m` is unreliable, is not addressed to `lacks`, or reached
+    // it by state transfer.
     let exemption = |m: &MessageId, lacks: &ViewPeriod| {
         let message = h.message(*m);
         let in_a_state = || {
@@ -237,8 +244,8 @@ fn difference(
             };
             sent_in.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
         });
-        // The first fragments are not retransmitted to a member that joins the sender's partition
-        // directly.
+        // A member that joins the sender's partition (not by a merge) while a fragmented message is
+        // being sent never receives the first fragments, so it cannot deliver the message.
         let joined_midway = || {
             let views = h.views_of(message.sender);
             let since_sent =
@@ -251,8 +258,8 @@ fn difference(
         };
         let fragmented = message.size as u64 > c.frag_size;
         let incomplete_state = transfers.limit(lacks.incarnation, *m, usize::MAX);
-        // The message was in flight when the member installed an unsynchronized merge with its
-        // sender.
+        // The message was in flight when the member merged with the sender and raised
+        // `NotSynchronous` for that merge, so the member may lack its first fragments.
         let began_unsynchronized = || {
             let is_sent = |f: &Fact| matches!(f.event, EventKind::Sent(sent) if sent == *m);
             let sent = h.facts_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
@@ -269,7 +276,9 @@ fn difference(
         } else if fragmented && (sent_before_join || joined_midway()) {
             Some(Limit::SentBeforeJoin)
         } else if c.ordered && delivered_before(h, lacks.incarnation, *m, lacks.span.start) {
-            // The event names the view in which the member received the message again.
+            // The member delivered the message in an earlier view. It raises `NotSynchronous` for
+            // the view in which it received the message again, which may differ from this one, so
+            // an event for any view is accepted.
             let views = h.views_of(lacks.incarnation);
             let exempt = views.iter().any(|(_, v)| event(h, lacks.incarnation, v.id).is_some());
             exempt.then_some(Limit::OrderedOnBothSides)

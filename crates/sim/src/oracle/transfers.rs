@@ -103,8 +103,8 @@ impl Transfers {
     }
 
     /// Returns the position at which the application of `incarnation` saw a multicast that
-    /// [`in_stack_order`] has put at `position`. A held-back multicast is seen only after the
-    /// state.
+    /// [`in_stack_order`] has put at `position`. If a state transfer was in progress there, the
+    /// application saw the multicast only when the transfer ended.
     pub(super) fn seen_at(&self, incarnation: Incarnation, position: usize) -> usize {
         self.fetches_of(incarnation).find(|f| f.contains(&position)).map_or(position, |f| f.end)
     }
@@ -123,8 +123,8 @@ impl Transfers {
             .map(|_| Limit::IncompleteProvider)
     }
 
-    /// Returns whether a state ever replaced `m` at `incarnation`: the state contains `m`, or the
-    /// loss was reported.
+    /// Returns whether a state transfer ever took the place of delivering `m` to `incarnation`:
+    /// either the state contains `m`, or the member reported that `m` is missing from it.
     pub(super) fn replaces(&self, incarnation: Incarnation, m: MessageId) -> bool {
         self.covered.contains_key(&(incarnation, m)) || self.missed.contains_key(&(incarnation, m))
     }
@@ -188,9 +188,9 @@ pub(super) enum Views {
     Installed,
 }
 
-/// Returns the history with each held-back view moved to the position at which the stack installed
-/// it. The multicasts that were held back in front of a view move with it, so their order relative
-/// to views is unchanged.
+/// Returns a history in which each view that a state transfer withheld from the application is
+/// moved to the position at which the stack installed it. The withheld multicasts that precede such
+/// a view move with it, so their order relative to views is unchanged.
 pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
     if !h.facts.iter().any(|f| matches!(f.event, EventKind::FetchesState(..))) {
         return Cow::Borrowed(h);

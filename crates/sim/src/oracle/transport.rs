@@ -5,7 +5,8 @@ use super::faults::member_violation;
 use super::{Violation, tally};
 use crate::history::{EventKind, Fact, History};
 
-/// Checks the samples taken at rest for duplicate connections (M3) and foreign addresses (M4).
+/// Checks the samples taken after faults and sends have ended for duplicate connections (M3) and
+/// for addresses that belong to no process of the run (M4).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     h.facts.iter().filter_map(|f| check_sample(h, f)).collect()

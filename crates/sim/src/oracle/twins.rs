@@ -29,8 +29,8 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     let in_other = counterparts(one, other);
     let in_one: BTreeMap<MessageId, MessageId> = in_other.iter().map(|(a, b)| (*b, *a)).collect();
     let comparable = [one, other].map(comparable);
-    // The snapshot is taken at different points in the two runs, so the state covers different
-    // messages.
+    // A state transfer takes its snapshot at different points in the two runs, so the states
+    // contain different messages. Messages that a state replaced in either run are not compared.
     let transfers = [one, other].map(Transfers::of);
     let wanted = |to: Incarnation, m: MessageId| {
         let counts =

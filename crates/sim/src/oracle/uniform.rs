@@ -1,8 +1,8 @@
 //! Checks uniform total order (D4).
 //!
-//! A member delivers a message only once every other member of its view has it. Each of them
-//! therefore delivers it too, unless it ends in that view. This holds even if the first member
-//! crashes, and on every side of a partition.
+//! A member delivers a message only once every other member of its view has received it. Each of
+//! those members therefore delivers it too, unless it crashes or leaves before the next view. This
+//! holds even if the member that delivered first crashes, and on every side of a partition.
 
 use super::transfers::{Transfers, Views, in_stack_order};
 use super::{Limit, Violation, tally};

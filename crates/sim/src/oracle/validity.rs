@@ -2,7 +2,10 @@
 //! its sender, by delivery or in a transferred state.
 //!
 //! The message arrives within ten retransmission rounds after the last fault, wait for credit or
-//! state transfer that could delay it, and in any case before the run is at rest.
+//! state transfer that could delay it. In any case it arrives before the run is at rest, which is
+//! the phase after all faults and sends have ended.
+//!
+//! A `Limit` is a documented exemption from these guarantees.
 
 use super::bounds::Bounds;
 use super::delivery::{MemberLog, violation};
@@ -207,7 +210,8 @@ impl<'a> Obligations<'a> {
     /// after each fault, each wait for credit (a fragment may still be queued) and each state
     /// transfer of the receiver.
     fn late_deliveries(&self, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
-        // A member that was recently paused or unreachable has a backlog.
+        // A member that was recently paused or unreachable has a backlog, so each fault is extended
+        // by this time.
         const RECOVERY: Duration = Duration::from_secs(1);
         let h = self.h;
         let (credit_waits, refusals) = (credit_waits(h), super::primary::refusals(h));
@@ -216,7 +220,8 @@ impl<'a> Obligations<'a> {
         for (m, accepted) in self.accepted {
             let (at, sent) = (h.facts[*accepted].at, h.message(*m));
             let allowed = bounds.delivery(sent.to.is_none());
-            // A sequencer that failed still has to be replaced.
+            // If the fault hit the sequencer, the message also waits for the view change that
+            // replaces the sequencer.
             let recovery = match self.goes_through_sequencer(*m) {
                 true => RECOVERY + bounds.view_change() + TAIL_REPAIR,
                 false => RECOVERY,
@@ -226,7 +231,8 @@ impl<'a> Obligations<'a> {
                 credit_waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
             let faults = faults.spans().iter().map(|s| (s.from, s.to + recovery));
             // A synchronous send is timed from its submission, but is accepted only in a primary
-            // view.
+            // view. Periods in which the sender's view was not primary therefore extend the
+            // deadline.
             let outside = refusals.iter().filter(|r| r.0 == sent.sender && sent.sync.is_some());
             let credit_waits = credit_waits.chain(outside.map(|r| (r.1, r.2)));
             let delays: Vec<(Time, Time)> =
@@ -316,8 +322,9 @@ impl<'a> Obligations<'a> {
     /// Returns the limit under which `m` may be lost although `to` stayed in a view with its
     /// sender.
     ///
-    /// With total order, the message travels in the sequencer's stream. `to` alone may miss the end
-    /// of that stream if `to` or the sender reported a view change without agreement.
+    /// With total order, the sequencer multicasts the message on the sender's behalf. If the
+    /// sequencer departs, `to` may miss its last messages even though other members have them. That
+    /// is exempt if `to` or the sender raised `FlushIncomplete` or `NotSynchronous`.
     fn lost_in_transit(
         &self,
         m: MessageId,

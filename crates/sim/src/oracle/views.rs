@@ -117,7 +117,7 @@ fn layers_agree(
     }
     let mismatch = layers.iter().find(|(_, seen)| {
         // A process that died in the middle of a turn (one event-loop iteration) may not have
-        // notified its application.
+        // notified its application of the last view, so only the common prefix is compared.
         let n = seen.len().min(app.len());
         seen[..n] != app[..n]
     });
@@ -167,8 +167,9 @@ fn merges_are_sound(
     found
 }
 
-/// Returns whether the event is the installation of view `id` in a layer. An application that waits
-/// for a state is notified much later, or never.
+/// Returns whether the event is the installation of view `id` in a layer. The application's view
+/// events are not sufficient, because an application that waits for a state transfer is notified
+/// much later, or never.
 fn installs_in_layer(event: &EventKind, id: ViewId) -> bool {
     matches!(event, EventKind::Trace(Trace::ViewPassed { view, .. }) if *view == id)
 }
@@ -182,7 +183,8 @@ fn no_resurrection(
     for other in h.all_incarnations().filter(|o| *o != incarnation) {
         let Some(end) = h.end_of(other) else { continue };
         let departed = h.id(other);
-        // A member that died before the JOIN response arrived is admitted once and then excluded.
+        // A member that died before the JOIN response arrived may first appear in a view after its
+        // death. That is not a return, so look for the exclusion only after its first appearance.
         let Some(first) = views.iter().position(|(_, v)| v.contains(departed)) else { continue };
         let was_installed =
             |id| h.facts_of(incarnation).any(|(i, f)| i < end && installs_in_layer(&f.event, id));

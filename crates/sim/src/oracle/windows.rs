@@ -15,7 +15,8 @@ const CONTROL_MESSAGES: u64 = 64;
 /// The allowance per window for membership messages, in bytes.
 const CONTROL_BYTES: u64 = 20_000;
 
-/// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample.
+/// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample. A
+/// sample is a snapshot of a member's buffers that the simulator recorded in the history.
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -37,8 +38,12 @@ pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     found
 }
 
-/// F1: a send window holds at most its capacity plus the messages that must not wait. A receive
-/// window holds the messages that arrived out of order.
+/// F1: a send window holds at most its capacity plus the messages that are sent even if it is full
+/// (control messages and messages flagged `NO_FC`). A multicast receive window holds the messages
+/// that arrived out of order, and only its size in bytes is checked.
+///
+/// `sampled` is the position (index in `History::facts`) of the sample `g`. `state_window` is the
+/// byte limit of a streaming state transfer, if the run has one.
 fn window_overflow(
     h: &History,
     c: &Conditions,
@@ -52,12 +57,15 @@ fn window_overflow(
         WindowKind::UnicastSend => true,
         WindowKind::UnicastReceive => false,
     };
-    // A streamed state, a state in one message and messages flagged NO_FC have bounds of their own.
+    // State transfer data and messages flagged NO_FC do not wait for capacity, so their sizes are
+    // added to the byte limit. A streaming transfer adds its own window. A transfer in a single
+    // message adds the size of the state.
     let state = state_window.unwrap_or(c.state_padding);
     let state = if g.kind == WindowKind::UnicastSend { state } else { 0 };
     let no_fc = h.no_fc_bytes(if sends { h.id(incarnation) } else { g.peer });
     let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES + state + no_fc;
-    // Unicast receive windows have a separate, much higher limit.
+    // Unicast receive windows are not checked, because the protocol gives them a separate, much
+    // higher limit.
     let bounded = g.kind != WindowKind::UnicastReceive;
     let has_slots_for = |messages: u64| {
         let excess = messages.saturating_sub(w.messages + CONTROL_MESSAGES);
@@ -68,8 +76,9 @@ fn window_overflow(
     };
     let fits_without_control = || {
         let (messages, bytes) = control_traffic(h, sampled, incarnation, g);
-        // A state is the only large control traffic, and it keeps its own bound while
-        // acknowledgements are prompt.
+        // State transfer is the only large control traffic, and the byte limit already includes an
+        // allowance for it. The bytes of control messages are therefore exempt only if
+        // acknowledgements may have been delayed, which lets them accumulate in the window.
         let bytes = if acknowledgements_may_lag(h, c, sampled) { bytes } else { 0 };
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
@@ -132,9 +141,12 @@ fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool
     c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.facts[sampled].at)
 }
 
-/// F2: the unread bytes of one sender are bounded by a multicast window and a unicast window, each
-/// plus one large message. The bound is doubled for the time in which the receiver's own operations
-/// wait.
+/// F2: the bytes from one sender that the application has not read are bounded by a multicast
+/// window and a unicast window, each plus one large message.
+///
+/// The bound is doubled because an application cannot read while it waits for one of its own
+/// operations, such as a blocked send. During that wait, its stack acknowledges up to one window of
+/// unread messages in advance, which lets the sender fill the window a second time.
 fn unread_overflow(
     h: &History,
     c: &Conditions,
@@ -211,7 +223,8 @@ mod tests {
         let after_a_fault = |fault: bool, messages, bytes| {
             let mut h = together();
             let to = id(B);
-            // The first control message has been acknowledged.
+            // The sample has `low` = 0, so seqno 0 is acknowledged and only the second control
+            // message is still in the window.
             for seqno in [0, 1] {
                 push(&mut h, A, EventKind::Trace(Trace::Unicast { to, seqno }));
                 push(&mut h, A, EventKind::Trace(Trace::Control { to: Some(to), bytes: 500 }));

@@ -179,8 +179,9 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             }
             EventKind::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
-                // A synchronous send is retransmitted while a state transfer or a slow reader
-                // delays it.
+                // A synchronous send is retransmitted until it is acknowledged. Retransmissions are
+                // therefore exempt while a state transfer or a slow reader delays the
+                // acknowledgement.
                 let is_waiting = pending_syncs.get(&incarnation).is_some_and(|s| !s.is_empty());
                 let held = (is_waiting && !slow_readers.is_empty())
                     || h.incarnation_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
@@ -252,8 +253,9 @@ impl PreJoinMulticasts {
     }
 }
 
-/// Returns whether `seqno` was used before the count began. A unicast and a multicast with the same
-/// seqno are indistinguishable here.
+/// Returns whether `seqno` was used before the period in which retransmissions are counted. The
+/// trace does not show whether a retransmission to one member is of a unicast or a multicast, so
+/// both are considered.
 fn is_older(
     before: &BTreeMap<(Uuid, Option<Uuid>), i64>,
     of: Uuid,

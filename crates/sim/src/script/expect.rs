@@ -37,7 +37,9 @@ enum Condition {
     ViewsAtMost(String, usize),
     /// The node's multicast windows hold at most this many bytes.
     BytesAtMost(String, u64),
-    /// No credit of any account is lost or duplicated. Holds only when nothing is in flight.
+    /// For every sender and receiver, the sender's remaining flow control credit and the credit
+    /// that the receiver has yet to return add up to the maximum, so none was lost or duplicated.
+    /// This holds only when no message or credit grant is in flight.
     CreditsWhole,
     /// No node sends or retransmits a message, or requests a retransmission or credit.
     Quiet,

@@ -244,7 +244,8 @@ impl ScenarioRunner {
             states: false,
             state_padding: 0,
             windows: None,
-            // A script may set any timeouts, and states its own time bounds with `expect`.
+            // The oracles check no time bounds, because a script may configure arbitrary protocol
+            // timeouts. A script states its own time bounds with `expect`.
             bounds: None,
         };
         oracle::check_all(c.history(), &conditions).iter().map(ToString::to_string).collect()

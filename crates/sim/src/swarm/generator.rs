@@ -20,10 +20,10 @@ impl<const N: usize> Tasks for [Task; N] {
     }
 }
 
-/// Draws a task per seed. A field that is set pins that choice for all seeds.
+/// Generates a task for each seed. A field that is set pins that choice for all seeds.
 ///
-/// Without `profiles`, every other choice is drawn independently. With `profiles`, it has the
-/// default of [`Task::new`].
+/// If `profiles` is empty, every choice that is not pinned is drawn at random. If `profiles` is
+/// given, nothing is drawn, and the choices that are not pinned have the defaults of [`Task::new`].
 #[derive(Clone, Debug, Default)]
 pub struct Generator {
     /// The fault profiles that seeds cycle through.
@@ -46,7 +46,7 @@ pub struct Generator {
     pub mutant: Option<String>,
 }
 
-/// Group size of the named profiles.
+/// Default group size when `Generator::profiles` is given, in which case the size is not drawn.
 const DEFAULT_MEMBERS: usize = 5;
 /// Group sizes to draw from. Small groups are more frequent: cost grows with the square of the size.
 const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];

@@ -60,7 +60,8 @@ pub enum Profile {
     Frozen,
     /// For long periods, all nodes reach one hub node but not each other.
     Star,
-    /// A partition that outlasts all retransmission and retention periods, combined with churn.
+    /// A partition of several minutes, long enough for members to stop retransmitting to the other
+    /// side and to discard what they retained for it. Nodes may also crash, leave and restart.
     Apart,
     /// A lossless LAN with random bytes and packets from another cluster. No member may be
     /// suspected.

@@ -66,8 +66,9 @@ pub fn replay(seed: u64, task: &Task) -> (Outcome, Vec<String>) {
     run_and_compare(seed, task, true)
 }
 
-/// Runs a seed. Some seeds run twice to check determinism (O1). With the `lan` profile, those also
-/// run with different fragment and packet sizes (C17).
+/// Runs a seed. Every twentieth seed, if it passes, runs a second time to check that the transcript
+/// is identical (O1). With the `lan` profile, such a seed also runs with small and with large
+/// fragments and packets, to check that the deliveries are the same (C17).
 fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<String>) {
     const RERUN_EVERY: u64 = 20;
     let c = Configuration::draw(seed, task);
@@ -290,18 +291,23 @@ impl Run {
     fn converge(&mut self) -> bool {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);
-        // One round of failure detection, three merge intervals and the merge itself.
+        // The time limit allows for one round of failure detection, three merge intervals and the
+        // merge itself.
         let bound = MERGE_INTERVAL * 3 + FAILURE_TIMEOUT + Duration::from_secs(2 + 5 + 4);
         self.cluster.run_until(bound, is_one_group);
-        // Allow another round for late suspicions that date from before the heal.
+        // A suspicion that arose before the faults ended can still change the view, so wait for one
+        // more round of failure detection.
         self.cluster.run_for(FAILURE_TIMEOUT + Duration::from_secs(4));
-        // A state request holds back views until it completes or times out.
+        // A member delivers no views while its state transfer is pending, so also wait until all
+        // transfers have completed or timed out.
         self.cluster.run_until(bound, |c| is_one_group(c) && !c.fetches_are_pending());
         self.cluster.note(EventKind::Phase(Phase::Converged));
         is_one_group(&self.cluster)
     }
 
-    /// Makes every member multicast twice its credit and send unicasts to every member.
+    /// Makes every member multicast twice as many bytes as its flow control credit, and send
+    /// unicasts to every member. Also issues the final operations of each enabled feature, waits
+    /// for the results and samples the nodes for the oracles.
     fn final_round(&mut self, c: &Configuration) {
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
@@ -391,8 +397,8 @@ impl Run {
         }
     }
 
-    /// Waits for stability to purge all messages, then runs the period in which the network must be
-    /// quiet.
+    /// Waits until all retained messages can have been purged and all retransmissions abandoned,
+    /// then runs for ten seconds in which the network must be quiet.
     fn rest(&mut self) {
         self.cluster.run_for((STABLE_INTERVAL * 4).max(MAX_RETRANSMIT_TIME));
         self.cluster.note(EventKind::Phase(Phase::Quiet));

@@ -1,4 +1,6 @@
-//! An acknowledgement or a flush covers every earlier reliable message, whichever path it took.
+//! Tests that a completed synchronous send or flush covers every earlier reliable message: each
+//! acknowledging member has consumed those messages too. This must also hold if they travelled
+//! differently, for example out of band, through the sequencer or in fragments.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
@@ -232,8 +234,9 @@ fn flush_covers_unconsumed_messages_of_departed_member() {
 
 #[test]
 fn flush_fails_at_member_missing_tail_of_crashed_sender() {
-    // NAKACK2 repairs the tail (the crashed sender's last multicasts) from A's copies; NAKACK4
-    // keeps none.
+    // With NAKACK2, C recovers the last multicasts of the crashed B from A, which retained them, so
+    // the flush succeeds. With NAKACK4, A retains no messages of other senders, so the flush
+    // reports C as failed.
     for (plan, failed) in [(StackPlan::udp(), 0), (StackPlan::udp_new(), 1)] {
         let mut c = group(21, plan);
         c.cut("B", "C");
@@ -272,7 +275,8 @@ fn member_leaving_minority_reports_queued_messages() {
             .with("PRIMARY", "minority", "leave");
         let mut c = group(23, plan);
         let b = c.incarnation("B").expect("running");
-        // B does not read its own multicasts, so its exclusion of the others frees no credit.
+        // B's application does not consume its own multicasts, so B returns no credit to itself.
+        // The large message therefore stays queued even after B has excluded the others.
         c.consumption("B", Consumption::Stopped);
         send_all(&mut c, "B", usize::from(queued), &multicast(false, 1_000_000));
         c.partition(&[&["A", "C"], &["B"]]);
@@ -306,7 +310,8 @@ fn failure_in_discarded_outcome_is_reported_again() {
         let mut c = after_a_failure(23);
         let first = operation(&mut c);
         assert_eq!(failures(&mut c, first), 1);
-        // The future is dropped although its outcome is ready.
+        // Cancel the operation, as a channel does when the application drops the future without
+        // reading its outcome. The next operation must then report C's failure again.
         c.command("B", Command::Cancel(OpId(u64::from(first.0))));
         for expected in [1, 0] {
             let next = operation(&mut c);
@@ -347,13 +352,15 @@ fn member_missing_message_of_crashed_sequencer_is_failed() {
 
 #[test]
 fn slow_member_is_awaited_across_sequencer_change() {
-    // The presets with tail repair, in which C receives the message with the next view.
+    // Only these presets have tail repair, which retransmits the last multicasts of a departed
+    // member. It ensures that C has received the message when it installs the view without A.
     for (i, plan) in
         [StackPlan::udp(), StackPlan::tcp(transport_addresses(3))].into_iter().enumerate()
     {
         let mut c = group(21, ordered(plan, false));
         c.consumption("C", Consumption::Stopped);
-        // The message reaches C so late that B probes before C has reported its arrival.
+        // Delay the message to C, so that B asks C again for an acknowledgement before C has
+        // reported receiving the message.
         c.cut("A", "C");
         let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
         c.run_for(1500 * MS);

@@ -55,7 +55,8 @@ fn random_message(rng: &mut Rng) -> Outgoing {
     }
 }
 
-/// Several messages are bundled into one packet and arrive in one batch.
+/// Sends bursts of messages with random flags, so that messages with different flags are bundled
+/// into one packet and arrive in one batch.
 #[test]
 fn messages_with_mixed_flags_arrive_once_and_are_purged() {
     for seed in 0..4 {
@@ -77,8 +78,9 @@ fn messages_with_mixed_flags_arrive_once_and_are_purged() {
             c.run_for(SECOND);
         }
         let empty = |c: &Cluster| NAMES.iter().all(|n| retained_bytes(c, n) == 0);
-        // A stability round takes up to 100 s, and has no effect for a member whose report crossed
-        // the previous round's result in transit.
+        // Messages are purged by STABLE, whose rounds take up to 100 s each. A round purges nothing
+        // at a member whose report was in transit at the same time as the previous round's result,
+        // so the timeout allows for several rounds.
         assert!(c.run_until(SECOND * 600, empty), "seed {seed}: all messages become stable");
         for (name, expected) in NAMES.iter().zip(&expected) {
             let mut got = delivered(&c, name);

@@ -1,5 +1,5 @@
-//! Races that swarm runs found, each reproduced deliberately. A seed is not a lasting regression
-//! test, because any protocol change makes it produce a different run.
+//! Races that randomized simulation runs found, each reproduced deliberately. A seed is not a
+//! lasting regression test, because any protocol change makes it produce a different run.
 //!
 //! A tail is the last multicasts of a departed member. The decider is the surviving member that
 //! decides where it ends.
@@ -95,7 +95,9 @@ fn merge_and_ordering_survive_crash_during_pending_view() {
         c.partition(&[&["A", "B", "C"], &["D"]]);
         await_view_size(&mut c, &["A", "B", "C"], 3);
         await_view_size(&mut c, &["D"], 1);
-        // Drop C's reports, which the merged view waits for.
+        // With view synchrony, A and B install the merged view only after C has reported which
+        // multicasts it delivered. Drop these reports, so that the view is still pending when C
+        // crashes.
         lose(&mut c, Some("C"), "A", "STABLE", "STABLE_GOSSIP");
         lose(&mut c, Some("C"), "B", "STABLE", "STABLE_GOSSIP");
         c.heal();
@@ -156,7 +158,8 @@ fn lagging_member_delivers_ordered_tail_of_crashed_sender() {
 fn member_skipping_join_view_delivers_ordered_messages() {
     let plan = ordered(StackPlan::udp()).with("GMS", "view_synchrony", "true");
     let mut c = group(1, plan, &["A", "B", "C"]);
-    // Drop the decision that the view waits for.
+    // With view synchrony, C installs the view that adds J only after A's decision on which
+    // multicasts precede it. Drop that decision, so that C skips this view.
     lose(&mut c, Some("A"), "C", "STABLE", "STABILITY");
     c.start("J");
     await_view_size(&mut c, &["J"], 4);
@@ -176,7 +179,9 @@ fn decider_unaware_of_dead_joiner_keeps_other_members() {
     await_view_size(&mut c, &["C", "J"], 4);
     c.power_off("J");
     c.crash("A");
-    // J was monitoring A, so B waits twice the timeout for A, and then one timeout for J.
+    // J was the member that monitored A's connection, so A's crash is not reported at once. B waits
+    // for two view synchrony timeouts before giving up on A, and for one more before giving up on
+    // J.
     c.run_for(17 * SECOND);
     assert_eq!(c.view("B"), c.view("C"));
     assert_eq!(c.view("B").map(|v| v.members.len()), Some(2));
@@ -396,8 +401,9 @@ fn fetch_started_while_excluded_completes_after_merge() {
     );
 }
 
-/// D's message was ordered, but D did not receive the ordered copy and forwards it again after the
-/// merge.
+/// The sequencer orders D's messages, but D does not receive the ordered copies and forwards the
+/// messages again after the merge. J and K already have them through state transfer, and must not
+/// deliver them a second time.
 #[test]
 fn message_in_state_is_skipped_when_ordered_again() {
     for (bursts, size) in [(false, 100), (true, 100), (false, 100_000)] {
@@ -428,8 +434,9 @@ fn message_in_state_is_skipped_when_ordered_again() {
     }
 }
 
-/// Messages that A orders while the merged view is pending are sent after that view. C lacks the
-/// view and must not accept them as part of the total order.
+/// A merge replaces A as the sequencer. Messages that A orders while the merged view is pending are
+/// sent after that view. C has not received the view and still regards A as the sequencer, but must
+/// not deliver those messages as part of the total order.
 #[test]
 fn replaced_sequencer_orders_nothing_for_lagging_member() {
     let mut replaced = 0;

@@ -1,4 +1,5 @@
-//! Discovery through providers, and the wire version.
+//! Tests that members find each other through discovery providers (a shared address store, or host
+//! names that must be resolved), and that only members with the same wire version form a group.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

@@ -128,8 +128,8 @@ fn brief_one_way_cut_causes_no_exclusion() {
         for (from, to) in [("C", "A"), ("A", "C")] {
             let mut c = formed(5, with_fast_detection(plan.clone()));
             c.cut(from, to);
-            // The suspicion arises after 5 to 6 s. Without the responses of the other members, the
-            // exclusion would follow 1.5 s later.
+            // The suspicion arises after 5 to 6 s. The exclusion would follow 1.5 s later, but the
+            // other members still reach the suspect and confirm that it is alive.
             c.run_for(SECOND * 10);
             c.heal();
             c.run_for(SECOND * 60);
@@ -171,9 +171,10 @@ fn every_exclusion_has_accuser_and_evidence() {
     );
 }
 
-/// A member crashes. Shortly afterwards its left neighbour, the only witness, leaves or crashes
-/// along with up to two other members. The presets suspect a silent member after 40 s; the
-/// survivors must exclude it without relying on that timeout.
+/// A member crashes. Its predecessor in the view monitors its connection and is the only member to
+/// notice. Shortly afterwards that predecessor leaves or crashes, along with up to two other
+/// members. The presets suspect a silent member after 40 s; the survivors must exclude the crashed
+/// member without relying on that timeout.
 #[test]
 fn crashed_member_is_excluded_after_its_accuser_departs() {
     let seeds = std::env::var("RGROUPS_CRASH_SEEDS").ok().and_then(|s| s.parse().ok());
@@ -204,7 +205,9 @@ fn crashed_member_is_excluded_after_its_accuser_departs() {
     assert!(slow.is_empty(), "a departed member is still in a view after 20 s: seeds {slow:?}");
 }
 
-/// Only heartbeats detect the loss of B, and only connections detect the coordinator's later crash.
+/// B is paused, which only missing heartbeats reveal. While that suspicion is being verified, the
+/// coordinator A crashes, which its closed connection reveals. C and D must combine the two
+/// suspicions and exclude both members.
 #[test]
 fn suspicions_of_different_detectors_add_up() {
     for plan in plans() {

@@ -28,8 +28,9 @@ fn probe_recovers_lost_last_unicast() {
     assert!(c.run_until(20 * MS, delivered));
 }
 
-/// Sends fifty times the credit limit. In most credit cycles, a request, a retransmission or a
-/// grant is lost as well.
+/// Sends fifty times the flow control credit with 5 % packet loss. Almost every time the sender
+/// uses up its credit, a retransmission request, a retransmission or a credit grant is lost too.
+/// The test exceeds its time limit if recovering from such losses waits for a periodic timer.
 #[test]
 fn flood_under_loss_does_not_wait_for_timers() {
     let plan = StackPlan::udp().with("UDP", "max_size", "1400").with("FRAG2", "frag_size", "1200");

@@ -154,7 +154,8 @@ fn subgroups_deliver_same_messages_in_merged_view() {
         await_view(&mut c, &["A", "B"]);
         await_view(&mut c, &["C"]);
         c.heal();
-        // Messages are sent between the merge digest and the merged view.
+        // Slow the links down, so that messages are sent after the merge leader has collected the
+        // members' seqnos (the digest) but before the merged view is installed.
         c.set_links(Link { delay: 3 * MILLISECOND, ..Link::lan() });
         send_through_the_merge(&mut c);
         assert_synchronous(&c, stack);
@@ -213,8 +214,9 @@ fn large_message_survives_exclusion_and_merge_of_sender() {
         for (sender, other) in [("C", "A"), ("A", "C")] {
             for (to, oob) in [(None, false), (None, true), (Some("B"), false)] {
                 if to.is_some() && stack.starts_with("udp-new") {
-                    // B acknowledges and discards the unicasts of an excluded member, so the
-                    // whole message is sent before the merge.
+                    // Skip this case. With UNICAST4, B acknowledges and discards the unicasts of an
+                    // excluded member, so the sender finishes the message before the merge and no
+                    // part of it remains to be delivered afterwards.
                     continue;
                 }
                 let case = format!("{stack}, from {sender} to {to:?}, oob {oob}");
@@ -396,7 +398,8 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
     c.partition(&[&["A", "B"], &["C", "D"]]);
     await_view(&mut c, &["A", "B"]);
     await_view(&mut c, &["C", "D"]);
-    // Each side has a forward that reaches its sequencer only after the merge.
+    // B and D each forward a message to the sequencer of their side. Drop these forwards, so that
+    // they arrive only after the merge.
     drop_messages(&mut c, "B", "A", "SEQUENCER", "*");
     drop_messages(&mut c, "D", "C", "SEQUENCER", "*");
     let sent = ["B", "D"].map(|name| send(&mut c, name, None, 20));
@@ -410,7 +413,8 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
     let (first, [former, sender]) =
         if leads { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
     assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
-    // Only the subgroup whose sequencer was replaced may have missed the end of its stream.
+    // Only the subgroup whose sequencer was replaced may have missed the last messages that its
+    // sequencer ordered, so only its members report an incomplete flush.
     assert_eq!(first.map(|name| flush_incomplete(&c, name)), [false; 2]);
     assert_eq!([former, sender].map(|name| flush_incomplete(&c, name)), [true; 2]);
 
@@ -485,7 +489,8 @@ fn nakack4_reports_discarded_ordered_tail() {
     for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
         let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
         if lags {
-            // C receives the view by unicast, ahead of the sequencer's stream.
+            // Drop the multicasts of the sequencer A to C. C then receives the next view by
+            // unicast, before the messages that A ordered ahead of that view.
             drop_messages(&mut c, "A", "C", "NAKACK4", "MSG");
             drop_messages(&mut c, "A", "C", "NAKACK4", "XMIT_RSP");
         }

@@ -186,7 +186,8 @@ fn rpcs_end_in_time_with_correct_statuses_across_merge() {
         c.heal();
         run_rpcs(&mut c, 2 * SECOND);
         await_view(&mut c, &NAMES);
-        // RPCs that started just before the merge end with the merge.
+        // RPCs that started just before the merge may still end without a response. Let them finish
+        // before the period in which every RPC must succeed.
         c.run_for(SECOND);
         let stable_since = c.now();
         run_rpcs(&mut c, 3 * SECOND);

@@ -89,7 +89,8 @@ fn provider_departs(seed: u64, percent: usize, leaves: bool) {
     }
     traffic(&mut c, &["B"], 2 * SECOND);
     c.consumption("C", Consumption::Unlimited);
-    // The view without the provider triggers the restart. Detecting its silence would take 20 s.
+    // C must restart the transfer as soon as a view excludes the provider. The limit of 15 s proves
+    // this, because C would give up on a silent provider only after 20 s.
     assert!(c.run_until(15 * SECOND, |c| !fetch_results(c, "C").is_empty()), "the transfer ends");
     assert!(provided_by(&c, "C", "B"), "{:?}", fetch_results(&c, "C"));
     traffic(&mut c, &["B", "C"], SECOND);
@@ -148,7 +149,8 @@ fn unconsumed_messages_do_not_delay_state() {
     let mut c = cluster(20, &["A", "B"], Link::lan());
     c.consumption("B", Consumption::Rate(100_000));
     c.fetch_state("B", None, 60 * SECOND);
-    // These unicasts exceed B's credit, and all of them queue behind the state.
+    // These unicasts exceed A's flow control credit for B, and B's application cannot consume them
+    // until the state transfer ends. The transfer must not wait for that credit.
     for _ in 0..20 {
         c.send("A", &rgroups_sim::cluster::Outgoing::new(Some("B"), 20_000));
     }

@@ -1,6 +1,8 @@
-//! STATE_TRANSFER: a member that fetches a state ends up with exactly the provider's messages.
+//! Tests of STATE_TRANSFER: a member that fetches the application state ends up with exactly the
+//! provider's messages.
 //!
-//! The cut of a state is the set of seqnos that the state includes.
+//! The cut is the set of seqnos that the transferred state includes. The requester must skip those
+//! multicasts and deliver all others.
 
 use crate::state_common;
 

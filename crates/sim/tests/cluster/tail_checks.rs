@@ -206,8 +206,9 @@ fn installed_decision_survives_crash_of_holding_decider(coordinator: Coordinator
     g.assert_no_violations();
 }
 
-/// A JGroups coordinator excludes the two members in separate views, so the decider lacks the
-/// report of the second one.
+/// R and S crash at the same time. A JGroups coordinator excludes them in two separate views. The
+/// first of these views still contains one of the crashed members, whose report never reaches the
+/// decider, so an incomplete flush may be reported in that case.
 fn tails_of_two_simultaneous_crashes_are_repaired(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "R", "S"]);
     let first = g.tail("R", TAIL, &["A"]);
@@ -319,7 +320,8 @@ fn messages_after_unrecoverable_gap_are_dropped(coordinator: Coordinator) {
     g.assert_no_violations();
 }
 
-/// D joins with a digest that contains seqnos of S that A has not received. An rgroups coordinator
+/// Only the coordinator K has the last two multicasts of S. D then joins with a digest (its
+/// starting seqnos) that already counts those multicasts, and S crashes. An rgroups coordinator
 /// sends A the missing messages. A JGroups coordinator gets no request for them, and A reports an
 /// incomplete flush.
 fn tail_held_only_by_coordinator_is_repaired_or_reported(coordinator: Coordinator) {
@@ -363,9 +365,13 @@ fn returning_member_continues_with_new_windows(coordinator: Coordinator) {
     g.assert_no_violations();
 }
 
-/// C crashes before its report arrives. A JGroups coordinator creates the next view only after all
-/// members have acknowledged the current one, or after two seconds. A decides before that, without
-/// C.
+/// The view without S is pending when C crashes, and C's report never arrives. With an rgroups
+/// coordinator, a view without both members replaces the pending one, which must never be
+/// installed.
+///
+/// A JGroups coordinator creates the next view only after all members have acknowledged the current
+/// one, or after two seconds. The decider A decides before that, without C's report. The pending
+/// view is then not replaced, so only the deliveries are checked.
 fn replaced_pending_view_is_never_installed(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
     let tail = g.tail("S", TAIL, &["A"]);
@@ -411,7 +417,8 @@ fn view_in_tail_of_crashed_sender_is_never_installed(coordinator: Coordinator) {
     g.assert_no_violations();
 }
 
-/// Regression seeds: a member's pending view was replaced by another view, and the two disagreed.
+/// Replays seeds that once failed when a view that was waiting for tail repair was replaced by a
+/// newer view.
 #[test]
 fn seeds_with_replaced_pending_view_pass() {
     let seeds =
@@ -426,7 +433,9 @@ fn seeds_with_replaced_pending_view_pass() {
 fn flush_does_not_disturb_running_repair() {
     let mut g = Group::of(Coordinator::Rgroups, &["A", "B", "S"]);
     let tail = g.tail("S", TAIL, &["A"]);
-    // S replies in the first round of the flush. The second round begins when B has replied too.
+    // A flush takes two rounds of messages, and the second begins when all members have replied in
+    // the first. S replies at once. Delay the link to B, so that the second round begins only after
+    // S has crashed.
     g.c.set_link("A", "B", Link { delay: Duration::from_millis(350), ..Link::lan() });
     g.c.flush("A", None);
     g.c.run_for(Duration::from_millis(10));
@@ -436,7 +445,8 @@ fn flush_does_not_disturb_running_repair() {
     g.c.run_for(SECOND / 2);
     assert_eq!(g.gauge("K", "tail_repair_running"), 1);
     g.c.clear_rules();
-    // Shorter than the timeout after which a survivor stops waiting for the decider.
+    // Wait less than the timeout after which a survivor gives up on the decider, so that the
+    // assertions pass only if the original repair completes.
     g.c.run_for(SECOND / 4);
     for name in ["K", "A", "B"] {
         assert_eq!(g.c.view(name).expect("member is running").members.len(), 3, "{name}");

@@ -1,6 +1,10 @@
-//! View synchrony (decision 029). Where it shows a difference, a scenario also runs with the option
-//! disabled. Before a view is installed, one member, the decider, collects the members' reports and
-//! decides which multicasts belong to the old view.
+//! Tests of view synchrony (decision 029): members that install the same two consecutive views
+//! deliver the same multicasts between them. Where the option changes the outcome, a scenario also
+//! runs with it disabled.
+//!
+//! Before a view is installed, each member reports which multicasts it has. One member, the
+//! decider, collects these reports and decides which multicasts belong to the old view. Until then
+//! the new view is pending.
 //!
 //! A is the coordinator, the other members follow in alphabetical order, and J joins. One link is
 //! slow, so a view overtakes the messages sent before it unless its installation is delayed.
@@ -150,8 +154,8 @@ impl Group {
         let mut synchrony_violations = Vec::new();
         for incarnation in h.all_incarnations() {
             let delivered = delivered_in(&self.c, incarnation);
-            // A joiner's first view is compared too, because all members enter that view at its
-            // start.
+            // A joiner's first view is not exempt from the comparison. The joiner is a member from
+            // the start of that view, so it must deliver the same multicasts in it as the others.
             for pair in h.views_of(incarnation).windows(2) {
                 let (from, to) = (pair[0].1.id, pair[1].1.id);
                 let here = delivered.iter().filter(|(_, v)| **v == from).map(|(m, _)| *m);
@@ -470,9 +474,11 @@ fn replaced_pending_view_is_never_installed() {
     assert_eq!(g.not_synchronous(), []);
 }
 
-/// B exhausts its credit while a view is pending, and its multicasts are held back until the view
-/// is installed. To the receivers, those multicasts look lost. If B requested credit now, or if the
-/// receivers took a request as proof of loss, B would end up with twice its credit.
+/// B exhausts its flow control credit while a view is pending, and its multicasts are held back
+/// until the view is installed. The receivers have not seen those multicasts, so to them the credit
+/// looks lost in transit. If B requested credit now and the receivers replaced the apparently lost
+/// amount, B would end up with twice its credit. The test checks that A, which consumes nothing,
+/// receives no more than the configured credit.
 #[test]
 fn held_back_multicasts_do_not_count_as_lost_credit() {
     const CREDIT: usize = 20_000;

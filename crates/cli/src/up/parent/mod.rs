@@ -460,8 +460,8 @@ impl Parent {
         }
     }
 
-    /// Defers the reply until the expected views are installed. A request that is still waiting
-    /// fails.
+    /// Defers the reply until the expected views are installed. If an earlier `partition` or `heal`
+    /// request is still waiting, it receives an error reply.
     fn reply_when_views_match(
         &mut self,
         groups: Option<Vec<Vec<String>>>,

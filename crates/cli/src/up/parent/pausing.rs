@@ -48,7 +48,8 @@ impl Parent {
         for (name, m) in &mut self.members {
             if m.state.paused_until().is_some_and(|until| which(name, until)) {
                 m.state = State::Member;
-                // A member that was killed externally in the meantime is reported as ended later.
+                // Resuming fails if the process was killed externally during the pause. The error
+                // is ignored, because the exit is reported separately through `Report::Ended`.
                 if m.handle.set_paused(false).is_ok() {
                     resumed.push(name.clone());
                 }

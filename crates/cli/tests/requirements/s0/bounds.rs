@@ -66,7 +66,8 @@ impl Subscriber for Warnings {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// Two members grant each other 5 MB, summed over both pools.
+/// Each of two members grants the other 5 MB of credit: 3 MB for multicasts and 2 MB for unicasts.
+/// A memory budget of exactly 5 MB causes no warning, and one byte less causes one.
 fn credit_above_the_memory_budget_warns_once() {
     let warnings = Warnings::default();
     // Members run on their own threads, so the subscriber must be global. No other test sets one.
@@ -90,7 +91,7 @@ fn credit_above_the_memory_budget_warns_once() {
     // The next member must not join while the previous one is still in the view.
     members(1);
     let (second, _) = join(4_999_999);
-    // Closing waits for the log thread.
+    // Closing waits for the log thread, so all warnings have been recorded afterwards.
     block_on(second.close()).expect("the member leaves");
     let logged = warnings.0.lock().expect("no panic").clone();
     let [line] = &logged[..] else { panic!("warned {} times", logged.len()) };

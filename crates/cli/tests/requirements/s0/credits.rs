@@ -51,7 +51,8 @@ fn sender_and_receiver_count_the_same_credit() {
     }
 }
 
-/// JGroups lets a million empty messages pass. In rgroups a message costs at least 128 bytes.
+/// JGroups charges no credit for empty messages, so even a million of them never block. In rgroups
+/// every message costs at least 128 bytes of credit.
 fn empty_messages_have_a_minimum_cost() {
     let mut c = group(credits(StackPlan::udp(), 12_800, 0.1), &["A", "B"]);
     c.consumption("B", Consumption::Stopped);
@@ -144,8 +145,9 @@ fn message_above_max_credits_is_fragmented_or_refused() {
     }
 }
 
-/// JGroups 5.5.6 blocks forever in the second send. It has 300,000 credits left at a threshold of
-/// 200,000, and sends no request (experiment X7 in `catalogue`).
+/// JGroups 5.5.6 blocks forever in the second send (experiment X7 in `catalogue`). Its remaining
+/// 300,000 credits are too few for the 500,000-byte message but above the threshold of 200,000 for
+/// a new grant, and it does not request credit.
 fn insufficient_remaining_credit_does_not_deadlock() {
     let plan = credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(2)), MAX, 0.2);
     let mut c = group(plan.without("FRAG2"), &["A", "B"]);
@@ -187,8 +189,9 @@ fn try_send_without_credit_names_the_slow_member() {
     assert_eq!(how, OpResult::Refused(SendRefusal::WouldBlock { by }));
 }
 
-/// With a timeout of 3 s above a stalled MFC, JGroups 5.5.6 returns normally after 5 s although the
-/// receiver has nothing (experiment X6 in `catalogue`).
+/// A synchronous send that never gets credit must fail as not sent. With an RSVP timeout of 3 s
+/// above a stalled MFC, JGroups 5.5.6 instead returns normally after 5 s, although the receiver has
+/// received nothing (experiment X6 in `catalogue`).
 fn sync_send_without_credit_times_out_as_not_sent() {
     let mut c = group(udp(), &["A", "B"]);
     c.consumption("B", Consumption::Stopped);

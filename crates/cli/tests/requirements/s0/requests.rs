@@ -100,8 +100,9 @@ fn credit_requests_repeat_only_to_silent_members() {
     assert_eq!(credit_requests(&c, "A", "B", since), []);
 }
 
-/// JGroups grants whatever is requested. In rgroups, requests to a stopped consumer repeat
-/// indefinitely, and the bytes delivered to it never exceed the maximum.
+/// A JGroups receiver grants whatever credit is requested. An rgroups receiver grants credit only
+/// for consumed bytes, so requests to a stopped consumer repeat indefinitely, and the bytes
+/// delivered to it never exceed `max_credits`.
 fn credit_requests_grant_nothing_for_unconsumed_bytes() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
     c.consumption("D", Consumption::Stopped);
@@ -113,8 +114,9 @@ fn credit_requests_grant_nothing_for_unconsumed_bytes() {
     assert_eq!(total(&c, ByteTotal::Delivered("D"), since), 2 * MAX);
 }
 
-/// A one-way partition drops everything that B sends and announces. B's credit request is reliable
-/// and arrives after healing, when the receiver knows of no missing message.
+/// A one-way partition drops B's multicasts and its announcements of its highest seqno. B's credit
+/// request is retransmitted and arrives after healing, when the receiver A does not yet know that
+/// it has missed messages. A must not grant credit for those messages.
 fn delayed_credit_request_grants_nothing_for_lost_bytes() {
     for tenths in 170..180 {
         let mut c = group(udp(), &["A", "B"]);
@@ -127,8 +129,9 @@ fn delayed_credit_request_grants_nothing_for_lost_bytes() {
             c.run_for(ms(20));
             assert!(c.now().since(Time::ZERO) < 60 * SECOND);
         }
-        // The check covers the whole run, because the first message sent on such a grant would
-        // reveal the gap and repair it.
+        // Check the whole history instead of the final state. After a premature grant, B's next
+        // message would reveal the gap, and A would receive and consume the missing messages, which
+        // would hide the error.
         let ahead = lead(&c, ByteTotal::Granted("A", "B"), ByteTotal::Taken("A"), since);
         assert_eq!(ahead, 0, "granted credit for unconsumed messages");
     }

@@ -90,7 +90,9 @@ fn connections_open_on_demand_once_per_pair() {
     }
 }
 
-/// A's own send is waiting, so A grants itself an overdraft of one `max_credits`, and no more.
+/// A receives its own multicasts, so its own slow consumer throttles it. While one of its sends
+/// waits for credit, A may exceed the credit that it grants itself by one `max_credits`. B
+/// therefore gets at most twice `max_credits` ahead of A's consumer.
 fn a_slow_consumer_at_the_sender_throttles_it() {
     let mut c = group(udp(), &["A", "B"]);
     let since = now(&c);

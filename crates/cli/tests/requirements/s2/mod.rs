@@ -114,8 +114,8 @@ fn stable(m: &Message) -> Option<StableKind> {
     }
 }
 
-/// Returns the sender, receiver and payload of the GMS messages of this kind, each decoded without
-/// context.
+/// Returns the sender, receiver and payload of the GMS messages of this kind. Panics unless each
+/// payload can be decoded from its own bytes, without any state of the receiver.
 fn view_digests(c: &Cluster, kind: GmsKind) -> Vec<(String, String, ViewDigest)> {
     let of_kind = kept(c).iter().filter(|k| gms(&k.message).is_some_and(|h| h.kind == kind));
     let with_payload = of_kind.filter_map(|k| {

@@ -128,7 +128,8 @@ fn bytes_on_the_wire() {
         let tenth = n / 10;
         let some = pair.round((0..tenth).map(|i| 3 + i * 10 % (n - 2)));
         let one = pair.round(std::iter::once(3));
-        // Bytes for the kind, the base and the member count.
+        // Size in bytes of the payload's fixed fields: its kind, the number of the earlier vector
+        // that the delta is relative to, and the member count.
         let head = 4;
         for (cost, active) in [(&some, tenth), (&one, 1)] {
             assert!(!cost.whole_report);

@@ -47,7 +47,8 @@ fn one_digest_is_kept_in_the_whole_group() {
     c.run_for(5 * SECOND);
     let kept: Vec<u64> = names.iter().map(|n| gauge(&c, n, "retained_digests")).collect();
     assert_eq!(kept, [1, 0, 0]);
-    // Vectors hold only seqnos and serve as the base of delta reports.
+    // Members also retain stability vectors, because later reports are encoded as differences from
+    // them. These hold only seqnos and do not count as digests.
     let vectors: Vec<u64> = names.iter().map(|n| gauge(&c, n, "retained_vectors")).collect();
     assert_eq!(vectors, [2, 1, 1]);
 }
@@ -78,7 +79,8 @@ fn stability_purges_min_delivered_and_requests_max_received() {
         a.arrive_numbered(sender, n);
     }
     assert_eq!(a.window(sender), (0, 10, 12));
-    // A repeated report makes the coordinator add its own, which completes the round.
+    // Member 2 reports twice. A second report from the same member makes the coordinator (member 1)
+    // add its own report, which completes the round.
     for (by, delivered, received) in [(2, 8, 12), (3, 9, 9), (4, 12, 12), (2, 8, 12)] {
         assert_eq!(a.window(sender).0, 0, "nothing is purged before all have reported");
         let report = StablePayload::Report(of_sender(delivered, received));
@@ -86,8 +88,9 @@ fn stability_purges_min_delivered_and_requests_max_received() {
     }
     assert_eq!(a.window(sender).0, 8, "purged up to the least delivered");
 
-    // Member 3 receives the vector twice, and requests the messages that another member had one
-    // round earlier.
+    // Member 3 receives the vector in two rounds. A member requests only messages that another
+    // member had already received one round earlier, so the second vector triggers its request for
+    // 10 to 12.
     let mut c = IsolatedMember::new(3, &view, config_with_max_bytes(1_000_000));
     for n in 1..=9 {
         c.arrive_numbered(sender, n);

@@ -1,4 +1,5 @@
-//! The digest of a state lists its members, so it remains valid across view changes.
+//! The digest sent with a state transfer (the seqnos that the state includes) lists the member
+//! addresses, so it remains valid if the view changes during the transfer.
 
 use super::*;
 use rgroups_core::wire::header::{StateTransferHeader, StateTransferKind};

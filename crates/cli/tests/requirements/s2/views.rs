@@ -40,7 +40,7 @@ fn seqnos_of(c: &Cluster, sender: &str) -> BTreeMap<MessageId, i64> {
 }
 
 /// D joins while A sends. D must deliver A's messages starting right after the seqno in its
-/// JOIN_RSP, which is decoded without context.
+/// JOIN_RSP. The test decodes that response from its own bytes, without any state of the receiver.
 fn joining_member_starts_at_its_join_digest() {
     let mut c = group(reporting_after(50_000), &["A", "B"]);
     c.start_census_keeping(&["GMS", "NAKACK2"]);

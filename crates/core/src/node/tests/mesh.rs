@@ -100,7 +100,8 @@ fn restart_replaces_a_half_open_connection() {
 
 #[test]
 fn new_connection_reveals_a_restart_without_reset() {
-    // The survivor has the higher address, so the address rule favours its dead connection.
+    // Of two competing connections, the one opened by the higher address normally wins. The
+    // surviving member has the higher address, so that rule alone would keep its dead connection.
     let mut n = net(2, 5);
     n.multicast(1, b"x");
     n.run(ms(3_000));

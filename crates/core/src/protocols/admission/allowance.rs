@@ -44,8 +44,9 @@ impl Allowance {
         allowed
     }
 
-    /// Records a flow-controlled message. If it belongs to an operation, it counts only once that
-    /// has succeeded.
+    /// Refills the bucket of `dest` for a flow-controlled message of `bytes`. If the message
+    /// belongs to an operation, the refill is deferred until the operation succeeds, because the
+    /// message may still be withdrawn.
     pub(super) fn refill(&mut self, dest: Option<Uuid>, bytes: u64, operation: Option<OpId>) {
         let Some(spent) = self.spent.get_mut(&dest) else { return };
         if let Some(op) = operation {

@@ -1,7 +1,8 @@
 //! The phase between closing the channel and leaving the group (decision 048).
 //!
-//! Members do not deliver the messages of a sender that has left. Accepted messages are therefore
-//! sent first, and their receivers confirm them.
+//! Members do not deliver the messages of a sender that has left. A closing member therefore delays
+//! its leave: it first sends the messages that it has already accepted from the application, and
+//! then waits for their receivers to confirm that they have arrived.
 
 use super::queues::{QueueKey, Waiting};
 use super::{Admission, State};
@@ -53,7 +54,8 @@ impl Admission {
             confirming: false,
         });
         cx.raise(Dir::Down, MembershipEvent::Closing);
-        // After this, only accepted messages remain queued below.
+        // Withdraw the sends whose operation is still pending. Only messages that were already
+        // reported to the application as accepted then remain queued below.
         for &op in self.operations.keys() {
             cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
         }

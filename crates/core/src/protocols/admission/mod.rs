@@ -70,13 +70,15 @@ pub struct Admission {
     expired: u64,
     /// The value of the last `CallsPending` event.
     reported_pending: bool,
-    /// Whether too many of this member's multicasts are unstable. No more are passed down then,
-    /// even if they are otherwise exempt.
+    /// Whether too many of this member's multicasts are unstable (not yet known to be delivered by
+    /// all members). While this is set, new multicasts wait here, even those that are exempt from
+    /// flow control.
     window_full: bool,
-    /// The maximum wait for credit of a multicast and of a unicast, if such sends are to fail.
+    /// How long a multicast (index 0) and a unicast (index 1) may wait for credit before the send
+    /// fails. `None` unless the `slow_member` policy of flow control is `fail`.
     send_timeouts: [Option<Duration>; 2],
-    /// The destinations (`None` for all members) of messages that were sent without an
-    /// acknowledgement or a reply to confirm their arrival.
+    /// The destinations (`None` for all members) of messages whose arrival no acknowledgement or
+    /// reply will confirm. Before leaving, this member asks these destinations for confirmation.
     addressed: BTreeSet<Option<Uuid>>,
     /// The view against which the destinations of waiting messages were last checked.
     checked_view: Option<ViewId>,
@@ -171,15 +173,17 @@ impl Admission {
         msg.sync = send.sync.map(|s| Box::new(SyncRequest { level: s.level, until, to: s.to }));
         msg.token = token;
         if msg.sync.is_some() {
-            // The caller waits for the acknowledgements.
+            // `RSVP_NB` means that the caller does not wait for acknowledgements. This caller has
+            // asked to wait, so the flag is cleared.
             msg.flags -= Flags::RSVP_NB;
         }
         if msg.sync.is_some() || msg.has(Flags::RSVP) {
-            // Without a sequence number it could neither be retransmitted nor cover earlier
-            // messages.
+            // A synchronous message is always sent reliably. Without a sequence number it could not
+            // be retransmitted, and its acknowledgement could not confirm earlier messages.
             msg.flags -= Flags::NO_RELIABILITY;
         } else if msg.has(Flags::NO_RELIABILITY) {
-            // If the message were lost, its id would never be released.
+            // An unreliable message requests no acknowledgements. If it were lost, none would
+            // arrive, and its RSVP id would never be released.
             msg.flags -= Flags::RSVP_NB;
         }
         if let (Some(op), Some(at)) = (send.op, deadline) {
@@ -241,8 +245,10 @@ impl Admission {
         cx.send_down(msg);
     }
 
-    /// Returns whether a reliable message keeps the flag `NO_FC`. It does not if it would break the
-    /// sender's order, escape its own acknowledgement's coverage, or exceed the allowance.
+    /// Returns whether a reliable message may keep the flag `NO_FC` and so bypass flow control. It
+    /// may not if it could overtake earlier messages that must be delivered first or that its
+    /// acknowledgement has to confirm, or if the destination's byte allowance for such messages is
+    /// used up.
     fn may_bypass_credit(&mut self, msg: &Message, behind_others: bool, cx: &Cx<'_>) -> bool {
         let key = key_of(msg);
         let dest = match key.0 {
@@ -303,8 +309,9 @@ impl Admission {
         cx.answer_fetch(request.op, Err(StateFailure { end, tried: Vec::new() }));
     }
 
-    /// Starts a flush. RSVP completes it and enforces its timeout, because it waits only for
-    /// messages that were already sent.
+    /// Starts a flush. RSVP completes it and enforces its timeout. No deadline timer is needed
+    /// here, because a flush only waits for earlier messages and has no message of its own to
+    /// withdraw.
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         self.operations.insert(op, Pending::Below);
         let why = match cx.ask_below(|reply| Query::Syncs(reply)) {
@@ -357,7 +364,8 @@ impl Admission {
     /// Passes down as many queued messages as there is capacity for, each queue in order.
     fn retry(&mut self, cx: &mut Cx<'_>) {
         self.refuse_to_departed(cx);
-        // Messages go down only after this layer returns, so their total is tracked here.
+        // The layers below see these messages only after this method returns, so the capacity that
+        // they report does not reflect them yet. Count the bytes and messages passed down here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
         let suspended = suspended(cx).is_some();
@@ -374,8 +382,9 @@ impl Admission {
                 capacity.free_bytes = capacity.free_bytes.min(left);
             }
             let mut open = capacity.queue_open;
-            // Operations wait for the view to become primary; messages that were accepted while it
-            // was primary proceed.
+            // While sends are suspended because the view is not known to be primary, messages with
+            // a pending operation stay queued. Messages without one were already accepted while the
+            // view was primary, and are passed down.
             while open
                 && ids > 0
                 && let Some(next) = queue.front()
@@ -406,7 +415,8 @@ impl Admission {
             }
         }
         if messages > 0 && !self.waiting.is_empty() {
-            // A queue below that these messages did not fill will not emit `Writable`.
+            // The layers below emit `Writable` only after their queue was full. These messages may
+            // not fill it, so retry by timer instead of waiting for that event.
             cx.arm(RETRY, cx.now);
         }
         self.rearm(cx);
@@ -447,8 +457,8 @@ impl Admission {
         self.rearm(cx);
     }
 
-    /// Refuses the waiting messages whose destinations have all left. This follows the installed view,
-    /// not the view event, which a state transfer may hold back.
+    /// Refuses the waiting messages whose destinations have all left. It checks the installed view
+    /// instead of waiting for the view event, because a state transfer may hold that event back.
     fn refuse_to_departed(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = cx.group().view.as_ref().filter(|v| Some(v.id) != self.checked_view)
         else {
@@ -684,7 +694,8 @@ impl Protocol for Admission {
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.refuse_to_departed(cx);
-        // No layer announces when the messages that a synchronous send waits for get their seqnos.
+        // A synchronous send may be queued until earlier messages have sequence numbers. No event
+        // reports when that happens, so retry at the end of every event-loop iteration.
         let mut heads = self.waiting.values().filter_map(VecDeque::front);
         if heads.any(|w| covers_earlier(&w.msg)) {
             self.retry(cx);
@@ -723,7 +734,8 @@ impl Protocol for Admission {
     }
 }
 
-/// Returns the view's status if sends are suspended because it is not known to be primary.
+/// Returns the view's primary status if sends are suspended because the view is not known to be the
+/// primary partition (the one that may keep sending). Returns `None` if sends may proceed.
 fn suspended(cx: &Cx<'_>) -> Option<PrimaryStatus> {
     cx.group().sends_suspended(cx.now)
 }

@@ -32,7 +32,8 @@ impl AddressLookup {
     /// Starts a lookup for `m`, with the first request at `due` unless one is already scheduled.
     pub(super) fn want(&mut self, m: Uuid, due: Time) {
         if let Some(w) = self.wanted.get_mut(&m) {
-            // Restart the attempts but keep the schedule.
+            // The lookup is already running. Grant it more attempts, but keep the time of its next
+            // request, so that the minimum interval still holds.
             w.asked = w.asked.min(1);
         } else if self.wanted.len() < Self::MAX {
             self.wanted.insert(m, Wanted { due, asked: 0 });

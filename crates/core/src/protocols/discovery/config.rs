@@ -117,8 +117,9 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// Returns the maximum number of members listed in one message. It is at least one, or address
-    /// lookups would stay due forever, and no more than receivers accept.
+    /// Returns the maximum number of members listed in one message: `max_members`, clamped to
+    /// between one and the number that receivers accept. With zero, no address could ever be
+    /// requested, and the lookup timer would fire continuously.
     pub(super) fn max_listed(&self) -> usize {
         (self.max_members as usize).clamp(1, PingData::MAX_LISTED)
     }

@@ -72,7 +72,8 @@ fn record(cx: &Cx<'_>) -> MemberRecord {
     }
 }
 
-/// Returns a fixed list. TCPPING uses it to have the driver resolve its host names.
+/// A provider that returns a fixed list of hosts. TCPPING passes the host names in `initial_hosts`
+/// through it, because the driver resolves the names in every provider's result.
 pub(super) struct StaticHosts(pub(super) Vec<Endpoint>);
 
 impl DiscoveryProvider for StaticHosts {

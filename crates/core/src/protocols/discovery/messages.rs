@@ -182,8 +182,9 @@ impl Discovery {
         cx.send_down(message);
     }
 
-    /// Describes `m`. The server flag reflects the current role of this member, and the coordinator
-    /// flag that of `m`.
+    /// Returns the discovery record that describes `m`. Its `server` flag states whether this
+    /// member, not `m`, has joined a group. Its `coordinator` flag states whether `m` is the
+    /// coordinator of that group.
     fn describe(&self, m: Uuid, cx: &Cx<'_>) -> PingData {
         let group = cx.group();
         let server = self.role == Role::Server && group.is_member(group.local);

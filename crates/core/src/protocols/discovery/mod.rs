@@ -52,8 +52,9 @@ const MAX_FOUND: usize = 4096;
 /// not stored.
 const MAX_NAME: usize = 1024;
 
-/// Delay before an unknown address is requested in a TCP stack. The cache that the coordinator
-/// sends with a view makes the request unnecessary, unless it is lost.
+/// Delay before a TCP stack requests the unknown address of a member of a new view. The coordinator
+/// sends the members' addresses along with the view, so the request is needed only if that message
+/// is lost.
 const UNKNOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The discovery protocol.
@@ -208,8 +209,9 @@ impl Discovery {
         }
     }
 
-    /// Handles a refused connection to `at`. Ends a joiner's wait if no recipient remains and no
-    /// member was found: any member that starts later will find this one.
+    /// Handles a refused connection to `at`. Ends a joiner's wait early if every recipient has
+    /// refused and no member was found. Forming a group at once is safe then, because any member
+    /// that starts later will find this one.
     fn on_refused(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
         let Some(search) = &mut self.search else { return };
         let no_recipients = match (&mut search.asked, at) {
@@ -305,8 +307,8 @@ impl Discovery {
                     }
                 }
             }
-            // A request shows that its sender is alive but not its role, so a response takes
-            // precedence.
+            // A join request shows that its sender is alive but not whether it is a member or the
+            // coordinator, so it never replaces an entry that came from a response.
             Source::JoinRequest => {
                 if search.found.len() < MAX_FOUND {
                     search.found.entry(found.member).or_insert(found);
@@ -379,7 +381,8 @@ impl Discovery {
             return;
         }
         match h.initial && self.role == Role::Client && self.requests_reach_all() {
-            // The coordinator has received the request too.
+            // This member is a joiner that has found a coordinator. That coordinator has received
+            // the multicast request too and responds, so this member need not.
             true if self.found_coordinator => {}
             true if self.search.is_some() => self.respond_later(src, wanted, cx),
             true | false => self.respond_to(src, wanted.as_deref(), cx),
@@ -417,7 +420,8 @@ impl Discovery {
 enum Source {
     Response,
     JoinRequest,
-    /// A request from a member that has already joined, although its description says otherwise.
+    /// A request from a member that has already joined. Its description is not used in a joiner's
+    /// result, because a request always describes its sender as not yet joined.
     OtherRequest,
 }
 

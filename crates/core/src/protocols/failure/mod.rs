@@ -13,11 +13,13 @@ pub use verify_suspect2::{
 use crate::{Cx, Dir, FailureEvent, Query, Suspicion, Uuid};
 use alloc::collections::BTreeMap;
 
-/// Passes all known suspicions up if this member is the one to act on them, that is, if every member
-/// before it in the view is suspected or leaving. GMS applies the same rule. Returns whether it did.
+/// Passes all known suspicions up if this member is the one to act on them, that is, if every
+/// member before it in the view is suspected or leaving. GMS applies the same rule. Returns whether
+/// the suspicions were passed up.
 ///
-/// `own` are the calling detector's suspicions. Those of the other detector count too: neither would
-/// act alone if each had found only some of the members before this one.
+/// `own` are the suspicions of the calling detector (FD_ALL3 or FD_SOCK2). Those of the other
+/// detector in the stack are added. Otherwise, if each detector suspected only some of the members
+/// before this one, neither would ever report.
 pub(crate) fn report_suspects(own: &BTreeMap<Uuid, Suspicion>, cx: &mut Cx<'_>) -> bool {
     let mut suspects = own.clone();
     for result in

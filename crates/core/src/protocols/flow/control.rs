@@ -36,7 +36,8 @@ const TICK: TimerKey = TimerKey(0);
 const RECHECK_CLAIM: TimerKey = TimerKey(2);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Timer for received credit requests that may prove a lost grant.
+/// Timer for checking whether a credit request that is still pending shows that an earlier grant
+/// was lost, in which case the credit is granted again.
 pub(super) const RESYNC: TimerKey = TimerKey(1);
 
 /// Flow control for one pool: MFC (one queue, whose messages are charged to every member) or UFC
@@ -56,7 +57,8 @@ pub struct FlowControl {
     pub(super) waiting_messages: u64,
     /// The incarnation number of the most recently opened account.
     epoch: u32,
-    /// Whether too many of this member's multicasts are unstable, which pauses the multicast queue.
+    /// Whether too many of this member's multicasts are unstable (not yet known to be delivered by
+    /// all members). The multicast queue is paused while this is set.
     pub(super) window_full: bool,
     /// The last refused message, whose remaining fragments are discarded.
     pub(super) refused: FragmentRefusal,
@@ -124,8 +126,9 @@ impl Protocol for FlowControl {
             return Flow::Stop;
         }
         let (length, limit) = (msg.length() as u64, self.settings.limits.max);
-        // This applies even if no account would be charged: a later fragment might have to wait for
-        // credit that can never suffice.
+        // A message larger than the maximum credit is refused even if no account would be charged
+        // for it now. Otherwise a later fragment of the same message might have to wait for credit
+        // that can never suffice.
         if length > limit {
             self.refused.refuse(msg, SendRefusal::TooLarge { size: length, limit }, cx);
             return Flow::Stop;
@@ -314,7 +317,8 @@ impl FlowControl {
             let local = cx.local();
             cx.trace(|| Trace::Blocked { pool, by: self.blockers(dest, local) });
         }
-        // A message behind a head changes neither releases nor requests.
+        // Only the heads of a queue determine what can be sent and how much credit is requested, so
+        // a message queued behind a head needs no further action.
         if is_head {
             self.send_queued(dest, cx);
         }
@@ -470,9 +474,10 @@ impl FlowControl {
         self.queues.keys().flat_map(move |dest| self.blockers(*dest, local))
     }
 
-    /// Requests credit from the members that block this queue: from all of them if the head of
-    /// class `due` has waited for `max_block_time`, otherwise only from those that cannot know of
-    /// the wait. Returns whether this member granted credit to itself.
+    /// Requests credit from the members that block this queue. If the head of class `due` has
+    /// waited for `max_block_time`, all of them are asked. Otherwise only those are asked that are
+    /// not expected to grant enough without a request. Returns whether this member granted credit
+    /// to itself.
     fn request_missing_credit(
         &mut self,
         dest: Option<Uuid>,
@@ -480,8 +485,9 @@ impl FlowControl {
         cx: &mut Cx<'_>,
     ) -> bool {
         let local = cx.local();
-        // Admitted multicasts have not been sent yet, so a request would look like proof of lost
-        // credit.
+        // During a view change, multicasts that were already charged are held below this layer. A
+        // receiver that got a request without having received them would wrongly conclude that
+        // credit was lost, so no request is sent.
         if dest.is_none() && are_multicasts_held(cx) {
             return false;
         }
@@ -504,8 +510,9 @@ impl FlowControl {
                 overdue.push(m);
             }
         }
-        // A member that has unknowingly missed the last multicasts would take the request as proof
-        // of a lost grant.
+        // A member that has missed the last multicasts without noticing would wrongly conclude from
+        // the request that its grant was lost. Remind it of those multicasts, so that it requests
+        // their retransmission.
         if dest.is_none() && !overdue.is_empty() {
             self.remind(overdue, cx);
         }
@@ -603,7 +610,8 @@ pub(super) const REVIEW: TimerKey = TimerKey(4);
 const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
 /// The time after the last overrun at which all senders get their full credit back.
 const SHARE_DURATION: Duration = Duration::from_secs(10);
-/// The minimum share in bytes. Half of it is granted at a time, which covers any datagram.
+/// The minimum share of the socket buffer per sender, in bytes. Credit is granted half a share at a
+/// time, and half of this minimum is enough for the largest datagram.
 const MIN_SHARE: u64 = 2 << 16;
 
 impl FlowControl {

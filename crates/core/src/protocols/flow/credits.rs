@@ -95,8 +95,9 @@ pub(super) struct Outgoing {
     charged: u64,
     /// Bytes requested and not yet granted; 0 if no request is pending.
     requested_bytes: u64,
-    /// Set once a request was granted in full. The peer's unprompted grants come too late for this
-    /// sender, so credit is requested as soon as a message blocks.
+    /// Set once a request was granted in full, which suggests that the peer does not grant soon
+    /// enough without being asked. Credit is then requested as soon as a message blocks, without
+    /// waiting for `max_block_time`.
     requests_eagerly: bool,
     /// Set for a JGroups peer, which grants any requested amount regardless of consumption.
     grants_unconditionally: bool,
@@ -132,23 +133,27 @@ impl Outgoing {
             self.requested_bytes = self.requested_bytes.saturating_sub(amount);
             self.requests_eagerly |= self.requested_bytes == 0;
         } else if self.grants_unconditionally {
-            // The grant was unprompted, so this sender can reach the peer's threshold.
+            // The peer granted without a request, so this sender's traffic does reach the peer's
+            // grant threshold, and early requests are no longer needed.
             self.requests_eagerly = false;
         }
     }
 
-    /// Returns whether the peer grants too late and would grant any request. Such a peer is asked
-    /// for no more than it has certainly received.
+    /// Returns whether the next request must be limited to a *claim*: the bytes that the peer has
+    /// received and not granted back. This applies to early requests to a JGroups peer, which
+    /// grants any requested amount, so that asking for more would defeat flow control.
     pub(super) fn needs_claim(&self) -> bool {
         self.grants_unconditionally && self.requests_eagerly && self.requested_bytes == 0
     }
 
-    /// Returns the amount to request now, if any, when the queue heads cost `need`.
+    /// Returns the amount to request now, if any. `need` is the cost of the messages at the front
+    /// of the send queue.
     ///
     /// `due` means that `max_block_time` has elapsed. Before that, a request is sent only if the
-    /// peer cannot know that this sender is blocked: either the remaining credit shows that its
-    /// threshold was not reached, or it has granted too late before. If [`Outgoing::needs_claim`],
-    /// `claim` is the amount that the peer has received and not granted back.
+    /// peer is not expected to grant without one: either this sender has too much credit left for
+    /// the peer's grant threshold to be reached, or the peer has needed a request before. If
+    /// [`Outgoing::needs_claim`], `claim` is the amount that the peer has received and not granted
+    /// back.
     pub(super) fn request(
         &mut self,
         need: u64,
@@ -191,8 +196,8 @@ pub(super) struct Incoming {
 #[derive(Clone, Copy, Debug)]
 struct Share {
     bytes: u64,
-    /// The rest of the sender's credit. It stays at the receiver, unconsumed or ungranted, unless
-    /// the sender requests it.
+    /// The maximum credit minus the share, in bytes. The receiver keeps this much credit back,
+    /// counted as unconsumed or ungranted bytes, unless the sender requests it.
     withheld: u64,
     until: Time,
     /// Whether a message has arrived since the last review.
@@ -204,15 +209,19 @@ struct Share {
 struct PendingRequest {
     /// Requested bytes that have not been granted yet.
     remaining: u64,
-    /// Whether a part was granted. The remainder is then granted at once.
+    /// Whether a part of the request was granted. The remainder is then granted in one piece, once
+    /// that many bytes or the grant threshold have been consumed.
     partly_granted: bool,
     evidence: LossEvidence,
 }
 
-/// Whether a request proves that the two sides of the account disagree.
+/// Whether a credit request proves that credit was lost, so that the sender has less than this
+/// receiver assumes.
 ///
-/// It does if it did not cross a grant (none was sent in the preceding [`QUIET_PERIOD`] and none is
-/// in flight) and did not overtake data (nothing arrives in the following [`QUIET_PERIOD`]).
+/// A request from a sender with no unconsumed data here has two harmless explanations: a grant was
+/// still on its way to the sender, or the request overtook data. It proves a loss only if both are
+/// ruled out: no grant is in flight or was sent in the preceding [`QUIET_PERIOD`], and no data
+/// arrives in the following [`QUIET_PERIOD`].
 #[derive(Clone, Copy, Debug)]
 enum LossEvidence {
     /// The request is no evidence of lost credit.
@@ -223,14 +232,16 @@ enum LossEvidence {
     At(Time),
 }
 
-/// The longest default interval between retransmission requests.
+/// The time without grants before a request, and without data after it, that is needed to conclude
+/// that credit was lost. It equals the longest default interval between retransmission requests.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// The interval at which an inconclusive request is checked again.
 const RECHECK: Duration = Duration::from_millis(500);
 
-/// Tracks the acknowledgement of grants or of requests, which a one-way partition delays for as
-/// long as it lasts. While a grant is in flight, the peer requests credit that was already granted.
+/// Tracks whether the peer has acknowledged the grants, or the credit requests, that this member
+/// sent to it. A one-way partition can delay them for as long as it lasts. While a grant is
+/// delayed, the peer keeps requesting that credit, which must not be mistaken for a loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum AckState {
     /// The peer has acknowledged all of them.
@@ -249,7 +260,8 @@ impl AckState {
         *self = match (*self, connection) {
             (AckState::SeqnoUnknown, Some((_, sent))) => AckState::AwaitingAck(sent),
             (same, Some(_)) => same,
-            // Messages in flight are lost with the connection.
+            // Without a connection, the messages that were in flight are lost, so there is nothing
+            // left to wait for.
             (_, None) => AckState::Arrived,
         };
         if let (AckState::AwaitingAck(n), Some((acknowledged, sent))) = (*self, connection) {
@@ -316,8 +328,9 @@ impl Incoming {
         self.share.is_some()
     }
 
-    /// Lifts the limit if it has expired or the peer is silent, because the peer may need more than
-    /// its share without requesting it. Returns the amount to grant now, if any.
+    /// Lifts the share limit if it has expired or no message has arrived since the last review. A
+    /// silent peer may be blocked because it needs more than its share, without having requested
+    /// it. Returns the amount to grant now, if any.
     pub(super) fn review_share(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
         self.share.take_if(|s| !core::mem::take(&mut s.used) || now >= s.until)?;
         self.consumed(0, now, limits)
@@ -330,7 +343,8 @@ impl Incoming {
         (self.grantable() >= wanted).then(|| self.grant(0, now))
     }
 
-    /// Returns how many of the consumed bytes may be granted. A request can exceed the share,
+    /// Returns how many of the consumed bytes may be granted: all of them, unless the peer is
+    /// limited to a share of the socket buffer. A pending request is granted even beyond the share,
     /// because the sender may have less credit than assumed here, or a message larger than its
     /// share.
     fn grantable(&self) -> u64 {
@@ -354,9 +368,10 @@ impl Incoming {
             return Some(amount);
         }
         let available = self.ungranted;
-        // Even all received data would not reach the threshold: the sender has a smaller maximum,
-        // or a large message at the head of its queue. A lower threshold saves it the next request.
-        // If the threshold was reachable, the request merely came early.
+        // If the sender is blocked although consuming all its data would not reach the grant
+        // threshold, it has a smaller `max_credits` or a large message at the head of its queue.
+        // Lower the threshold, so that it gets credit without a request next time. If the threshold
+        // was reachable, the request merely came early, and the threshold stays.
         if available > 0 && available + self.unconsumed < self.threshold(limits) {
             self.learned_threshold = Some((available / 2).max(1));
         }
@@ -401,9 +416,10 @@ impl Incoming {
         confirms_lost_credit
     }
 
-    /// Grants the pending request of a peer that lacks credit although none of its data is buffered
-    /// here or in flight, so no memory is at risk. The overdraft is forgiven: it is less than the
-    /// lost credit, or the peer would have had enough.
+    /// Repairs lost credit by granting the pending request in full. None of the peer's data is
+    /// buffered here or in flight, so the grant cannot cause excessive buffering. Any overdraft is
+    /// cancelled: the peer is blocked despite it, so it lost more credit than the overdraft gave
+    /// it.
     pub(super) fn resynchronise(&mut self, now: Time) -> Option<u64> {
         let remaining = self.pending?.remaining;
         self.overdraft = 0;
@@ -419,9 +435,10 @@ impl Incoming {
 
     /// Extends the overdraft by up to `shortfall` bytes, and returns the increase.
     ///
-    /// The overdraft is limited to one maximum per sender, and to the data that has arrived. Data
-    /// in flight counts once it arrives; the sender would discard excess credit, which could then
-    /// never be repaid.
+    /// The overdraft is limited to the maximum credit, and to the unconsumed data that has arrived.
+    /// Data still in flight does not count. A larger grant could raise the sender's balance above
+    /// the maximum; the sender would discard the excess, and that part of the overdraft could never
+    /// be repaid.
     fn overdraw(&mut self, shortfall: u64, limits: &CreditLimits) -> u64 {
         let buffered = self.unconsumed.saturating_sub(self.overdraft);
         let ahead = shortfall.min(buffered).min(limits.max.saturating_sub(self.overdraft));

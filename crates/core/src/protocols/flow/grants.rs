@@ -32,7 +32,8 @@ impl FlowControl {
         for m in batch.messages_mut() {
             let length = m.wire.length() as u64;
             if m.has(Flags::NO_FC) || (has_controls && FlowControl::is_exempt(m)) {
-                // In JGroups, UFC charges the credit messages of the MFC above it.
+                // A JGroups sender's UFC charges the credit messages of the MFC above it, so their
+                // bytes must be granted back, although the application never consumes them.
                 let charged = !capabilities::is_rgroups(src) && !m.has(Flags::NO_FC);
                 if charged {
                     control_bytes += length;
@@ -58,8 +59,10 @@ impl FlowControl {
         self.grant_on_arrival(src, cx);
     }
 
-    /// Makes the grants that an arrival from `src` permits before consumption: a refill of its
-    /// share, or an overdraft.
+    /// Grants the credit that `src` may get as soon as its data arrives, without waiting for
+    /// consumption. If `src` is limited to a share of the socket buffer, the arrival has freed some
+    /// of that share. If a local operation is waiting, a pending request of `src` is granted as
+    /// overdraft (credit ahead of consumption).
     pub(super) fn grant_on_arrival(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         let account = self.accounts.get_mut(&src);
         let grant = account.and_then(|a| a.incoming.refill_share(cx.now, &self.settings.limits));
@@ -133,10 +136,11 @@ impl FlowControl {
         }
     }
 
-    /// Returns the bytes that `m` has received from this member and not granted back, if the
-    /// account needs that figure. A unicast counts once it is acknowledged. Multicasts are not
-    /// acknowledged, but stability bounds the outstanding ones (`FlowEvent::OwnWindow`), so all
-    /// that were sent count.
+    /// Returns the bytes that `m` has received from this member and not granted back, or `None`
+    /// unless `m` is a JGroups member whose requests must be limited to that amount. A unicast
+    /// counts as received once it is acknowledged. Multicasts are not acknowledged, so all that
+    /// were sent count as received. That is safe because the send window (`FlowEvent::OwnWindow`)
+    /// limits how many can be outstanding.
     pub(super) fn claim(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
         let a = self.accounts.get(&m).filter(|a| a.outgoing.needs_claim())?;
         let used = self.settings.limits.max.saturating_sub(a.outgoing.balance());
@@ -217,9 +221,12 @@ impl FlowControl {
         a.incoming.grants.poll(connection(m, cx));
     }
 
-    /// Returns whether messages of `from` are still held by a gap or a view change. Fragments in
-    /// reassembly are no reason to wait: unsettled ones count as unconsumed, and a sender that
-    /// lacks credit for the rest of a message would block indefinitely.
+    /// Returns whether messages of `from` are still held below this layer by a gap or a view
+    /// change. Such messages explain why `from` lacks credit, so its request then proves no loss.
+    ///
+    /// Fragments in reassembly are deliberately ignored. Those whose credit has not been returned
+    /// already count as unconsumed, and waiting for the message to complete would block
+    /// indefinitely if the sender lacks credit for the rest of it.
     fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
             Pool::Multicast | Pool::Exempt | Pool::Ordered if are_multicasts_held(cx) => {

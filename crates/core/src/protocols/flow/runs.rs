@@ -15,14 +15,15 @@ impl FlowControl {
             return RunFlow::Pass;
         }
         let queue_open = !self.queues.contains_key(&None) && !self.window_full;
-        // Accounts differ only in their cost floor, so two sums cover all of them.
+        // The cost of the run depends only on an account's minimum cost per message, which is
+        // either 0 or `COST_FLOOR`, so it is computed once for each case.
         let (unfloored, floored) = (run.cost(0), run.cost(COST_FLOOR));
         let cost = |a: &Account| if a.cost(0) == 0 { unfloored } else { floored };
         let covers = |a: &Account| a.outgoing.balance() >= cost(a);
         if !queue_open || !self.accounts.values().all(covers) {
             return RunFlow::Split;
         }
-        // A run contains no fragments.
+        // A run contains no fragments, so no more fragments of a refused message can follow.
         self.refused = FragmentRefusal::default();
         for a in self.accounts.values_mut() {
             let cost = cost(a);

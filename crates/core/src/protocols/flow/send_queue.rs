@@ -1,9 +1,10 @@
-//! The queue of messages that wait for credit from the same targets.
+//! The queue of messages that wait for credit from the same members.
 //!
-//! Regular and out-of-band messages are queued separately, each in submission order. Out-of-band
-//! messages may overtake a blocked regular head, up to a total cost equal to that of the head;
-//! after that, the heads are sent in order of arrival. A large head therefore cannot starve, and a
-//! reply is not stuck behind bulk data.
+//! Regular and out-of-band messages are queued separately, each in submission order. The first
+//! message of each class is its *head*. Out-of-band messages may overtake a blocked regular head
+//! until their total cost equals the cost of that head; after that, the two heads are sent in order
+//! of arrival. A large regular message therefore cannot starve, and an out-of-band reply is not
+//! stuck behind bulk data.
 
 use super::credits::COST_FLOOR;
 use super::fragment_of;
@@ -76,7 +77,8 @@ pub(super) struct SendQueue {
     arrivals: u64,
     /// When the queue became blocked; meaningless while it is empty.
     pub(super) blocked_since: Time,
-    /// Whether a message without an operation was reported. That happens once per blocking.
+    /// Whether `Blocked` was emitted for a message that belongs to no application operation. For
+    /// such messages it is emitted only once, until the queue has been empty again.
     pub(super) reported_without_op: bool,
 }
 

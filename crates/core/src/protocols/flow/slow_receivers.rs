@@ -75,9 +75,10 @@ impl SlowReceivers {
 /// missed.
 pub(super) const REMIND: TimerKey = TimerKey(3);
 
-/// The interval between reminders. It equals the time for which a credit request must be pending to
-/// prove a lost grant. A request that a partition delayed is retransmitted afterwards, but the
-/// reminder sent with it is not.
+/// The interval between reminders. It equals the time after which a receiver concludes from a
+/// pending credit request that its grant was lost. Reminders must be repeated because they are
+/// unreliable: after a partition, the credit request is retransmitted, but the reminder that was
+/// sent with it is not.
 const REMIND_AGAIN: Duration = Duration::from_secs(1);
 
 impl FlowControl {
@@ -92,8 +93,9 @@ impl FlowControl {
         let blockers = self.blockers(None, local);
         let mut overdue = Vec::new();
         for (m, a) in self.accounts.iter_mut().filter(|(m, _)| **m != local) {
-            // A request may arrive long after the wait has ended, and the receiver still acts on
-            // it.
+            // Keep reminding a member while a request to it is unacknowledged, even if this member
+            // is no longer blocked. The request may arrive much later, and the receiver would still
+            // treat it as evidence of lost credit.
             let in_flight = a.requests != AckState::Arrived && !a.requests.poll(connection(*m, cx));
             if in_flight || a.outgoing.has_pending_request() && blockers.contains(m) {
                 overdue.push(*m);

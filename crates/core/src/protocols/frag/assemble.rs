@@ -62,7 +62,8 @@ pub(super) struct LastFragment {
     pub(super) seqno: i64,
 }
 
-/// How the latest fragment of a message arrived, and so how the remaining ones must arrive.
+/// The stream or connection through which the latest fragment of a message arrived. The remaining
+/// fragments must arrive the same way, so the message is discarded if this route is interrupted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
     pub(super) position: StreamPosition,
@@ -71,8 +72,9 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Returns `None` if the message has no sequence number, or if a JGroups sender may continue it
-    /// through another sequencer or connection.
+    /// Returns the route of fragment `m`. Returns `None` if it has no sequence number, or if its
+    /// sender is a JGroups member that may send the remaining fragments through another sequencer
+    /// or connection.
     fn of(src: Uuid, m: &Message) -> Option<Self> {
         let sequencer = m.ordered.as_ref().map(|o| o.by);
         let position = match m.numbered(src) {
@@ -108,7 +110,8 @@ struct Sender {
     slots: BTreeMap<Class, VecDeque<Slot>>,
 }
 
-/// The position of a message in the order in which its class returns credit.
+/// A flow-controlled large message, from its first fragment until it is consumed. The order of the
+/// slots determines which messages are behind an unconsumed one and have their credit withheld.
 #[derive(Debug)]
 struct Slot {
     serial: u32,
@@ -201,7 +204,9 @@ impl Assembler {
         {
             self.ending.insert((src, f.id), LastFragment { multicast: class.0, seqno });
         }
-        // Repeated fragments bypass flow control; the last one has the sender's original flag.
+        // The reassembled message takes `NO_FC` from its last fragment. Earlier fragments may have
+        // been resent with `NO_FC` added, so only the last one shows whether the sender set the
+        // flag.
         let no_fc = m.flags & Flags::NO_FC;
         if f.frag == 0 {
             assembly.begins = m.numbered(src);

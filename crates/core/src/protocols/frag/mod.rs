@@ -45,7 +45,9 @@ pub struct Frag2 {
     next_id: i64,
     /// The tokens of large messages whose first fragment is not admitted yet, by message id.
     sending: BTreeMap<i64, Option<SendToken>>,
-    /// Large messages that loop back to this member. Their fragments are counted, not copied.
+    /// The originals of large messages that loop back to this member, by message id. When their
+    /// fragments come back, reassembly only tracks their arrival and takes the payload from the
+    /// original, which avoids a copy.
     own: BTreeMap<i64, wire::Message>,
     assembler: Assembler,
     fragments_sent: u64,
@@ -88,7 +90,9 @@ impl Frag2 {
             };
             self.fragments_received += 1;
             let original = if own { self.own.get(&f.id) } else { None };
-            // A message has the sequence number of its last fragment.
+            // A reassembled message has the sequence number of its last fragment. If that fragment
+            // does not complete a message, its sequence number is reported to the layers above as
+            // skipped.
             let last = m.numbered(src).filter(|_| f.frag.checked_add(1) == Some(f.total));
             let outcome = self.assembler.add(src, class, f, m, original, &mut settled);
             if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Outcome::Complete(_))) {
@@ -141,7 +145,9 @@ impl Protocol for Frag2 {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        // The first fragment carries the headers, and a digest among them grows with the group.
+        // The first fragment also carries the message's headers, which can be large: a digest grows
+        // with the group. Use smaller fragments if `frag_size` plus the headers would exceed the
+        // size limit.
         let size_limit = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
         let frag_size = self.frag_size.min(size_limit);
         if size::bulk(msg) <= frag_size {
@@ -205,8 +211,9 @@ impl Protocol for Frag2 {
         Flow::Pass
     }
 
-    /// At the end of a turn (one event-loop iteration), no fragment is in transit between the
-    /// reliable layers and this one.
+    /// Discards the incomplete messages that can no longer be completed. This runs at the end of a
+    /// turn (one event-loop iteration), because only then has every fragment that the reliable
+    /// layers report as delivered reached this layer.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         let arrived = |of, LastFragment { multicast, seqno }| match cx
             .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })

@@ -9,8 +9,9 @@ pub(super) fn is_from_remote_site(m: &Message) -> bool {
     matches!(m.src, Some(Address::Site(_)))
 }
 
-/// Drops the multicasts of a sender that is not in the view. NAKACK2 already filters those with a
-/// seqno, so these were sent without one.
+/// Drops the multicasts of a sender that is not in the view, except those from other sites. NAKACK2
+/// has already dropped such a sender's reliable multicasts, so only unreliable ones, which have no
+/// seqno, get this far.
 pub(super) fn drop_multicasts(batch: &mut Batch, cx: &mut Cx<'_>) {
     let src = batch.src;
     batch.retain(|m| {

@@ -73,9 +73,10 @@ impl Gms {
         }
     }
 
-    /// Returns whether the request of `joiner` may have been delayed since before it was admitted
-    /// and removed again. Such requests arrive together, whereas a process that still wants to join
-    /// keeps retrying.
+    /// Returns whether the join request of `joiner` may be stale: sent before the joiner was
+    /// admitted, and delayed until after it was excluded again. Stale requests arrive in one burst,
+    /// whereas a process that still wants to join keeps retrying. The requests of an excluded
+    /// member are therefore ignored for half of `join_timeout`, counted from the first one.
     fn may_be_late_join(&mut self, joiner: Uuid, now: Time) -> bool {
         self.late_joins.retain(|m, _| self.excluded.contains(m));
         self.excluded.contains(&joiner)
@@ -83,11 +84,12 @@ impl Gms {
                 < self.config.join_timeout / 2
     }
 
-    /// Responds to the joiners of a pending view once that view, or its replacement, is installed.
+    /// Responds to the joiners of a pending view (accepted but not installed) once that view, or
+    /// its replacement, is installed.
     ///
-    /// An earlier response would put a joiner in a view that no other member has installed. At the
-    /// next view change, it alone could have received messages from a member that has departed by
-    /// then.
+    /// An earlier response would put a joiner in a view that no other member has installed. The
+    /// joiner could then be the only member to receive some messages from a sender that departs
+    /// before the next view change.
     pub(super) fn respond_to_joiners(&mut self, view: &View, cx: &mut Cx<'_>) {
         let deferred_joiners = core::mem::take(&mut self.deferred_joiners);
         for m in deferred_joiners.into_iter().filter(|m| view.contains(*m)) {
@@ -100,9 +102,10 @@ impl Gms {
 
     /// Responds to a joiner that is already in the view but has not received a response.
     ///
-    /// The joiner must receive everything multicast since it was admitted, so its windows start
-    /// where that view was announced. No later message has been purged, because the joiner has not
-    /// reported it to STABLE yet.
+    /// The joiner must receive everything multicast since it was admitted, so the digest in the
+    /// response makes its receive windows start at the seqnos at which the admitting view was
+    /// announced. All later messages can still be retransmitted, because STABLE purges a message
+    /// only after every member, including the joiner, has reported it as delivered.
     fn resend_join_response(&mut self, joiner: Uuid, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         if !view.contains(joiner) {
@@ -167,10 +170,12 @@ impl Gms {
         let needed = !synchronous && (takes_over || !next.joiners.is_empty());
         let digest =
             needed.then(|| self.digest_for(&view, &next.joiners, cx)).flatten().map(Arc::new);
-        // A synchronous view has no digest yet. Its start is known only when it is installed.
+        // `digest` is `None` for a synchronous view, because the seqnos at which such a view starts
+        // are known only when it is installed.
         if let Some(digest) = &digest {
-            // A successor cannot know which members the previous coordinator admitted without
-            // responding.
+            // A member that takes over as coordinator cannot know which members the previous
+            // coordinator admitted without sending them a join response. It therefore keeps the
+            // digest for all other members, in case one repeats its join request.
             let may_ask = if takes_over { &view.members[1..] } else { &[] };
             for m in may_ask.iter().chain(&next.joiners) {
                 self.joiner_digests.insert(*m, Arc::clone(digest));
@@ -228,12 +233,14 @@ impl Gms {
         self.end_round_if_complete(cx);
     }
 
-    /// Handles VIEW_ACK. The message does not identify the view, so it counts for earlier views as
-    /// long as the sender has acknowledgements of those outstanding.
+    /// Handles VIEW_ACK. The message does not identify the view that it acknowledges. While the
+    /// sender still owes acknowledgements of earlier views, it is counted as one of those, and only
+    /// otherwise for the current view.
     pub(super) fn receive_ack(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         self.joiner_digests.remove(&src);
-        // The sender has a view, so its join request is a retransmission from before it joined. If
-        // it has been removed since, it must return by a merge.
+        // The sender has a view, so any queued join request of it is a retransmission from before
+        // it joined, and is discarded. If the sender has been removed since, it must return by a
+        // merge.
         self.requests.withdraw_join(src);
         match self.acks_owed.get_mut(&src) {
             Some(owed) if *owed > 1 => *owed -= 1,
@@ -252,9 +259,10 @@ impl Gms {
         }
     }
 
-    /// Records that `member` will acknowledge `copies` copies of earlier views. Those
-    /// acknowledgements must not count for the next view. If one never arrives, the next round
-    /// waits until its view is retransmitted, and the extra acknowledgement makes up for it.
+    /// Records that `member` still owes acknowledgements for `copies` transmissions of earlier
+    /// views. Those acknowledgements must not count for the next view. If one never arrives, the
+    /// member's acknowledgement of the next view is mistaken for it. That view is then
+    /// retransmitted, and the member's second acknowledgement corrects the count.
     fn expect_late_acks(&mut self, member: Uuid, copies: u32) {
         if copies > 0 {
             *self.acks_owed.entry(member).or_insert(0) += copies;
@@ -314,12 +322,14 @@ impl Gms {
         }
     }
 
-    /// Removes the members in `list` from the view on behalf of flow control.
+    /// Removes the members in `list` from the view on behalf of flow control, which has timed out
+    /// waiting for their credit.
     ///
-    /// The acting coordinator receives a LEAVE_REQ, which members also use to forward the leaves of
-    /// others. Its LEAVE_RSP notifies the removed member. JGroups accepts a LEAVE_REQ only from the
-    /// leaver itself, so this returns the members whose acting coordinator is a JGroups member.
-    /// They must be excluded in another way.
+    /// If another member is the acting coordinator, it is sent a LEAVE_REQ in the name of the
+    /// member to remove, and its LEAVE_RSP notifies that member. JGroups accepts a LEAVE_REQ only
+    /// from the leaver itself, so this does not work if the acting coordinator is a JGroups member.
+    /// Returns the members that could not be removed for that reason; the caller must exclude them
+    /// in another way.
     pub(super) fn request_exclusion(&mut self, list: &[Uuid], cx: &mut Cx<'_>) -> Vec<Uuid> {
         let local = cx.local();
         let mut others = Vec::new();
@@ -373,8 +383,9 @@ impl Gms {
                 // The leaver has already been removed, and the response was lost.
                 self.send_leave_response(leaver, cx);
             } else if is_coordinator {
-                // The sender is abandoning a join. Only the coordinator can tell: other members may
-                // have missed the view that admitted it.
+                // The sender is in no known view, so it is abandoning a join. Only the coordinator
+                // confirms such a leave, because any other member may merely have missed the view
+                // that admitted the sender.
                 cx.send_down(payload::leave_response(leaver));
             }
             if !installed {

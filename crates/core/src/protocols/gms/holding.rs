@@ -15,7 +15,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Minimum cost of a message in bytes, so that the number of empty messages is bounded too.
+/// Minimum number of bytes that a held message counts against the limits, so that the number of
+/// empty messages is bounded too.
 const MIN_COST: u64 = 128;
 
 /// How long a sender's messages are held, counted from the first. A sender that is in no view by

@@ -25,7 +25,8 @@ pub(super) struct JoinHistory {
     rounds: u32,
     /// The number of join requests sent to each coordinator.
     asked: BTreeMap<Uuid, u32>,
-    /// Members about which second-hand reports are no longer trusted.
+    /// Members that are no longer relied on: coordinators that other members reported but that have
+    /// not answered repeated join requests, and joiners that failed to form the group.
     distrusted: BTreeSet<Uuid>,
     /// The total number of join requests sent.
     attempts: u32,
@@ -83,8 +84,8 @@ impl JoinHistory {
         self.reports.iter().filter(|(_, h)| is_live(h)).map(|(m, _)| *m).collect()
     }
 
-    /// Returns whether the report `f` is trusted: it is first-hand, or its subject has not been
-    /// discounted.
+    /// Returns whether the discovery report `f` is trusted: it comes from the described member
+    /// itself, or that member is not in `distrusted`.
     pub(super) fn trusts(&self, f: &Found) -> bool {
         f.first_hand || !self.distrusted.contains(&f.member)
     }
@@ -118,8 +119,8 @@ impl JoinHistory {
         now.since(*self.leaderless_since.get_or_insert(now))
     }
 
-    /// Returns the joiner that should form the group. One that fails to do so is eventually
-    /// skipped.
+    /// Returns the joiner that should form the group, which is the one with the lowest UUID. A
+    /// joiner that has not done so after `FOUNDER_ROUNDS` discovery rounds is skipped.
     pub(super) fn founder(&mut self, local: Uuid, others: &BTreeSet<Uuid>) -> Uuid {
         loop {
             let lowest = others.difference(&self.distrusted).chain([&local]).min();

@@ -1,11 +1,12 @@
 //! The client side of a join: finds a coordinator and sends it a join request, or forms a new
 //! group.
 //!
-//! If a coordinator that only other members reported ignores two requests, those reports are
-//! discounted. So is a joiner that should have formed the group and did not. A coordinator that
-//! responds to discovery itself is alive, and forming a second group would create a partition, so
-//! the request is repeated until the join succeeds or fails. Every join thus ends in bounded time,
-//! even if discovery returns stale records.
+//! If a coordinator that only other members reported ignores two join requests, further second-hand
+//! reports about it are ignored. Likewise, this member stops waiting for another joiner that should
+//! have formed the group and did not. A coordinator that responds to discovery itself is alive, and
+//! forming a second group would create a partition, so the request is repeated until the join
+//! succeeds or fails. Every join thus ends in bounded time, even if discovery returns stale
+//! records.
 
 use super::join_history::label;
 use super::member::Windows;
@@ -96,7 +97,9 @@ impl Gms {
         }
         let group_exists = others.iter().any(|f| f.server);
         if group_exists {
-            // The coordinator is gone or busy, for example with a merge, and may still respond.
+            // A group exists, but its coordinator did not respond. It may be gone, or only busy,
+            // for example with a merge. Repeat discovery for up to `join_timeout` before forming a
+            // new group.
             return match self.join.leaderless(cx.now) < self.config.join_timeout {
                 true => self.pause(cx),
                 false => self.form_group(cx),
@@ -225,8 +228,8 @@ impl Gms {
     fn accept(&mut self, src: Uuid, view: View, digest: Digest, cx: &mut Cx<'_>) {
         cx.disarm(JOIN);
         let creator = view.id.creator;
-        // The view's creator collects the acknowledgements. If it is gone, the sender is its
-        // successor.
+        // Acknowledge to the view's creator, which collects the acknowledgements. If the creator is
+        // not in the view, acknowledge to the sender of the response, which has succeeded it.
         let ack_to = if view.contains(creator) { creator } else { src };
         self.install(Arc::new(view), Windows::Set(digest), Some(ack_to), cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);

@@ -25,9 +25,9 @@ impl LastMerge {
     }
 }
 
-/// Returns whether a merge may have happened between `ours` and the non-merged `view`. A merged
-/// view has a higher number than all its subgroups, so the view after it is at least two ahead of
-/// `ours`.
+/// Returns whether this member may have missed a merged view between `ours` and the non-merged
+/// `view`. A merged view has a higher number than all the views that it merges, so a missed one
+/// requires the number of `view` to be at least two above that of `ours`.
 pub(super) fn may_hide_a_merge(ours: &View, view: &View) -> bool {
     !view.is_merge() && view.id.id > ours.id.id + 1
 }

@@ -14,7 +14,8 @@ use alloc::vec::Vec;
 pub(super) struct LeaveResponses {
     /// Leavers that were sent a response, each with the latest time at which it stops waiting.
     unacknowledged: BTreeMap<Uuid, Time>,
-    /// Members of the view that have received a response, possibly from another member.
+    /// Leavers that are still in the view and have acknowledged a leave response, possibly one from
+    /// another member. Further responses to them are not tracked.
     acknowledged: BTreeSet<Uuid>,
 }
 

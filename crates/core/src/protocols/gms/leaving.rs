@@ -16,7 +16,8 @@ use crate::{AppEvent, Cx, DropReason, Message, Query, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// A leave that makes progress waits for at most this many `leave_timeout`s.
+/// Upper bound on the duration of a leave, in multiples of `leave_timeout`. The timeout restarts
+/// when the request is redirected or reported as queued, but never beyond this bound.
 const MAX_TIMEOUTS: u32 = 5;
 
 /// A leave in progress.
@@ -25,7 +26,7 @@ pub(super) struct Leave {
     phase: LeavePhase,
     /// When the current phase times out.
     give_up_at: Time,
-    /// Progress postpones `give_up_at` no further than this.
+    /// The latest time to which `give_up_at` can be postponed when the timeout restarts.
     deadline: Time,
     /// The members that were sent this member's leave request.
     notified: BTreeSet<Uuid>,
@@ -50,7 +51,8 @@ impl Gms {
         match self.role {
             Role::Idle | Role::Discovering | Role::Pausing => self.finish(true, cx),
             Role::Joining { coordinator } => {
-                // The coordinator may be admitting this member right now.
+                // The coordinator may be admitting this member right now, so it must be sent a
+                // leave request although the join has not completed.
                 self.start_leaving(cx);
                 self.request_leave(coordinator, cx);
             }
@@ -138,8 +140,9 @@ impl Gms {
         }
     }
 
-    /// Handles a concurrent leave. `leaver` must learn that this member is leaving too, so that it
-    /// turns to a later member.
+    /// Handles a leave request from `leaver` while this member is leaving too. Sends `leaver` this
+    /// member's own leave request, so that `leaver` redirects its request to a later member of the
+    /// view.
     pub(super) fn on_concurrent_leave(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Role::Leaving(leave) = &mut self.role else { return };
@@ -229,7 +232,8 @@ impl Gms {
     fn on_leave_confirmed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.role {
             Role::Leaving(_) => self.confirm_leave(src, cx),
-            // Another member had this one removed because the application consumed none of its
+            // This member did not request to leave. A sender had it removed after running out of
+            // flow control credit, because the local application consumed none of that sender's
             // messages. The others continue without this member until a merge brings it back.
             Role::Member | Role::Coordinator if self.is_member(src) => {
                 self.counters.forced_leaves += 1;
@@ -295,8 +299,9 @@ impl Gms {
 }
 
 /// Sends this member's leave request to `to`. If other members have resigned (announced their leave
-/// to PRIMARY), the request lists them; otherwise `plain` builds it. This member may be the only
-/// one that knows of those leaves, and PRIMARY would count them as crashes.
+/// to the PRIMARY protocol), the request lists them; otherwise `plain` builds it. This member may
+/// be the only one that knows of those leaves. Without the list, PRIMARY on the remaining members
+/// would treat them as crashes and still count the departed members as voters.
 fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
     let request = match cx.ask_above(|reply| Query::DepartedVoters(reply)) {
         Some(resigned) if !resigned.is_empty() && capabilities::votes(to) => {

@@ -32,12 +32,15 @@ pub(super) enum Windows {
 }
 
 /// Returns whether `m` and this member were in the same partition throughout the time before the
-/// merge. If so, the window continues unchanged, because neither has purged messages that the other
-/// may lack. Advancing it would lose messages that were sent but not yet received.
+/// merge. If so, the receive window for `m` continues unchanged, because neither has purged
+/// messages that the other may lack. Advancing the window to the merge digest would lose messages
+/// that were sent but not yet received.
 ///
-/// This member may be listed in a subgroup whose view it missed. The others still treat it as part
-/// of that subgroup, which is correct unless it was excluded and merged back without noticing. That
-/// requires two views, and an earlier merge to which it contributed (`missed_merges`).
+/// `merged` may list this member in a subgroup whose view is newer than `previous`, because this
+/// member missed that view. It still counts as having been in that subgroup throughout, unless it
+/// may have been excluded and merged back without noticing. That is possible only if it missed at
+/// least two views and contributed to an earlier merge whose view it never installed
+/// (`missed_merges`).
 fn stayed_together(
     m: Uuid,
     local: Uuid,
@@ -57,8 +60,9 @@ fn stayed_together(
 /// Returns whether the non-merged `view` descends from a view other than `ours`.
 ///
 /// Joiners are appended, so a successor of `ours` starts with one of its members and preserves
-/// their order. (A JGroups coordinator may use any order.) Any other view stems from a merge that
-/// did not include this member, which can only enter it through another merge.
+/// their order. A view that breaks this rule stems from a merge that did not include this member,
+/// so this member must reject it and wait for another merge. Views created by a JGroups coordinator
+/// are exempt, because it may use any order.
 fn diverges_from(view: &View, ours: &View) -> bool {
     let common = || view.members.iter().filter(|m| ours.contains(**m));
     let in_our_order = ours.members.iter().filter(|m| view.contains(**m)).eq(common());
@@ -70,7 +74,8 @@ impl Gms {
     /// Handles VIEW.
     pub(super) fn receive_view(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         let Some(current) = self.latest().cloned() else {
-            // A joiner that receives the view before JOIN_RSP has no digest for it yet.
+            // This member is still joining. It cannot install the view without the digest in
+            // JOIN_RSP, which has not arrived yet.
             return self.view_before_response(src, cx);
         };
         let Some(announced) = payload::read_view(&msg.body) else {
@@ -117,7 +122,9 @@ impl Gms {
                 (view, None)
             }
             Announced::Delta(change) => match change.apply(&current) {
-                // The coordinator treated a former member as a new one. It must return by a merge.
+                // The view adds a member that a merge excluded here. The coordinator came from
+                // another subgroup, never knew that member, and admitted it as a new one. Reject
+                // the view, because a former member can return only through a merge.
                 Ok(view) if view.members.iter().any(|m| self.excluded_by_merge.contains(m)) => {
                     return cx.drop_from_peer(DropReason::Stale, Some(src));
                 }
@@ -222,12 +229,14 @@ impl Gms {
         if self.acks.as_ref().is_some_and(|a| a.view != view.id) {
             self.end_round(cx);
         }
-        // The view that this member contributed to the merge is now outdated.
+        // Cancel any merge in progress, because the view that this member contributed to it is now
+        // outdated.
         if self.merging.is_some() {
             self.cancel_merge(cx);
         }
         if view.is_merge() {
-            // A member excluded from now on cannot return through this merge.
+            // The expected merge has completed. Stop holding unicasts from excluded members,
+            // because they can no longer return through it.
             self.merge_expected_until = Time::ZERO;
         }
         self.acks_owed.retain(|m, _| view.contains(*m));
@@ -262,7 +271,8 @@ impl Gms {
         if let Some(to) = ack_to {
             cx.send_down(payload::view_ack(to));
         }
-        // Members that did not know this one may not know its physical address either.
+        // After a join or a merge, some members are new to this one and may not know its physical
+        // address. MERGE3's view announcement carries that address.
         if previous.is_none() || view.is_merge() {
             cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
@@ -310,8 +320,10 @@ impl Gms {
             self.requests.unsuspect(*m);
         }
         let acting = self.requests.first_surviving(view, None);
-        // A joiner that waited during a merge may have joined another subgroup, whose members would
-        // deliver its messages again. One that still wants to join repeats its request.
+        // Drop the queued joiners if another member is now responsible for them, or after a merge.
+        // A joiner that waited during the merge may meanwhile have joined another subgroup, and
+        // admitting it again as a new member would make that subgroup deliver its messages twice. A
+        // joiner that still wants to join repeats its request.
         if acting != Some(local) || view.is_merge() {
             self.requests.forget_joiners();
         }

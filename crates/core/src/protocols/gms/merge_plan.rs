@@ -19,12 +19,15 @@ pub(super) struct Partition {
     pub(super) view: View,
 }
 
-/// Derives disjoint partitions from the reported views.
+/// Derives disjoint partitions from the reported views. `reports` are the full views that members
+/// returned on request, and `announced` are the view ids that members announced earlier through
+/// MERGE3.
 ///
-/// Each member is assigned to the view that it reported itself, otherwise to the view that it
-/// announced, otherwise to the newest view that contains it. An outdated view thus keeps only the
-/// members that still have it (JGRP-1061). Only a member that reported a view can be a
-/// representative, because the sender of an announcement may have died since.
+/// Each member is assigned to the view that it reported itself, otherwise to the view whose id it
+/// announced, otherwise to the newest view that contains it. The partition of an outdated view thus
+/// excludes the members that have since installed another view (JGRP-1061). Only a member that
+/// reported a view can be a representative, because the sender of an announcement may have died
+/// since.
 pub(super) fn partitions(reports: &[(Uuid, View)], announced: &[(Uuid, ViewId)]) -> Vec<Partition> {
     let mut reported: BTreeMap<Uuid, &View> = BTreeMap::new();
     for (m, v) in reports.iter().filter(|(m, v)| v.contains(*m)) {

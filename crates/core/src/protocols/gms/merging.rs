@@ -54,7 +54,9 @@ impl Gms {
     ) {
         let local = cx.local();
         let Some(own) = self.view.clone().filter(|_| self.in_group()) else { return };
-        // A view that is being installed looks like a partition. MERGE3 reports a real one again.
+        // While a view is being installed, members briefly have different views, which looks like a
+        // partition. No merge starts then, or during another merge. If the partition is real,
+        // MERGE3 reports it again.
         if self.merging.is_some() || self.acks.is_some() || self.pending.is_some() {
             return;
         }
@@ -282,8 +284,8 @@ impl Gms {
         let able = matches!(self.role, Role::Member | Role::Coordinator);
         let members = payload::read_members(&msg.body).unwrap_or_default();
         if busy || !able || !members.contains(&cx.local()) || src == cx.local() {
-            // A busy JGroups member does not respond, which leaves the leader waiting for its
-            // timeout.
+            // Reject the request explicitly, so that the leader need not wait for its timeout. (A
+            // busy JGroups member does not respond at all.)
             cx.trace(|| Trace::Merge { step: "rejected" });
             return cx.send_down(payload::merge_rejection(src, id));
         }

@@ -165,7 +165,8 @@ const VIEW_RECOVERY: TimerKey = TimerKey(6);
 pub struct Gms {
     config: GmsConfig,
     role: Role,
-    /// The installed view. `Group::view` reflects it once this layer has returned.
+    /// The installed view. Other layers see a new value in `Group::view` only after the current
+    /// call into GMS has returned.
     view: Option<Arc<View>>,
     /// A newer view that is accepted but waits for tail repair.
     pending: Option<Pending>,
@@ -175,13 +176,17 @@ pub struct Gms {
     leave_responses: LeaveResponses,
     /// The last accepted merged view, kept for members that missed it.
     last_merge: Option<LastMerge>,
-    /// Tracks which of the coordinator's multicasts a view has overtaken.
+    /// Tracks which of the coordinator's multicasts were sent before a view, but arrive after this
+    /// member has accepted that view.
     stream: stream::OvertakeTracker,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
-    /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
+    /// As coordinator: the digest (the seqno from which to receive each member's multicasts) sent
+    /// to each joiner, kept until the joiner acknowledges a view.
     joiner_digests: BTreeMap<Uuid, Arc<Digest>>,
-    /// With view synchrony: the digest at the start of the installed view, for late join responses.
+    /// With view synchrony: the digest at the start of the installed view. A join response that is
+    /// sent later carries this digest, so that the joiner still receives every multicast of the
+    /// view.
     start: Option<Digest>,
     /// The last view that was reported as not synchronous.
     unsynchronized: Option<ViewId>,
@@ -211,7 +216,8 @@ pub struct Gms {
     late_joins: BTreeMap<Uuid, Time>,
     /// The highest view number seen.
     highest_id: u64,
-    /// As coordinator: whether the members have a view from this member that a delta can refer to.
+    /// As coordinator: whether this member has already announced a view, so that it can announce
+    /// the next one as a delta to that view.
     full_view_sent: bool,
     /// When the full view was last requested.
     view_asked_at: Option<Time>,
@@ -362,8 +368,9 @@ impl Gms {
             Role::Idle | Role::Left => true,
             _ => sender_excluded,
         };
-        // Messages held during a merge that failed are dropped too. Otherwise a later merge would
-        // pass them up, followed by a gap.
+        // If the sender is refused, its messages that were held during a merge that then failed are
+        // dropped too. Otherwise a later merge would pass those old messages up, although the ones
+        // that followed them have been dropped.
         let dropped = match refused {
             true => kept.len() + self.held.forget(src),
             false => {
@@ -389,7 +396,9 @@ impl Gms {
     fn suspect(&mut self, list: &[Suspicion], cx: &mut Cx<'_>) {
         let local = cx.local();
         for s in list.iter().filter(|s| s.member != local) {
-            // The pending view decides: it may add members, and those it removes may have left cleanly.
+            // Check the suspect against the pending view if there is one, not the installed view.
+            // The pending view may add members, and those that it removes may have left cleanly and
+            // need no suspicion.
             let stays = self.latest().is_some_and(|v| v.contains(s.member));
             if stays && self.requests.suspect(s.member, cx.now) {
                 cx.notify_app(AppEvent::Suspected(*s));
@@ -552,8 +561,8 @@ impl Protocol for Gms {
         }
     }
 
-    /// Processes all requests of a turn together, so there is no moment at which a request can be
-    /// missed.
+    /// Processes the queued requests at the end of every turn (one event-loop iteration). Requests
+    /// of the same turn thus share one view, and no handler has to trigger the processing itself.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.process_requests(cx);
     }

@@ -12,7 +12,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 
-/// Exclusive upper bound on accepted view numbers, so that a peer cannot exhaust them.
+/// Exclusive upper bound on accepted view numbers, so that a peer cannot send a number so high that
+/// later ones would overflow.
 const MAX_VIEW_ID: u64 = 1 << 62;
 
 fn header(kind: GmsKind) -> GmsHeader {
@@ -33,8 +34,9 @@ fn of_merge(kind: GmsKind, id: &MergeId) -> GmsHeader {
     GmsHeader { merge_id: Some(id.clone()), ..header(kind) }
 }
 
-/// Combines a merged view with its digest. The digest refers to the view's member list if it can,
-/// and otherwise lists its own members.
+/// Combines a merged view with its digest for encoding. If the digest has an entry for every member
+/// of the view, it is encoded without addresses, in the order of the view. Otherwise it is encoded
+/// with the address of each entry.
 fn merged(view: &View, digest: &Digest) -> ViewDigest {
     match ReferenceDigest::of(view, digest) {
         Some(reference) => ViewDigest::view_and_reference(view.to_wire(), reference.to_wire()),

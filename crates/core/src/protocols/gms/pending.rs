@@ -64,8 +64,9 @@ impl Gms {
         self.pending.as_ref().map(|p| &p.view).or(self.view.as_ref())
     }
 
-    /// Returns whether the non-member `m` may have joined and left in views that the pending one
-    /// skips.
+    /// Returns whether the non-member `m` may have joined and left again in views that this member
+    /// never installs, because their numbers lie between those of the installed and the pending
+    /// view.
     pub(super) fn skips_view_of(&self, m: Uuid) -> bool {
         let (Some(installed), Some(next)) = (&self.view, self.latest()) else { return false };
         next.id.id.saturating_sub(installed.id.id) > 1 && !next.is_merge() && !next.contains(m)
@@ -117,9 +118,10 @@ impl Gms {
         let local = cx.local();
         let Some(current) = self.view.as_deref() else { return false };
         let stays = |m: &Uuid| *m != local && view.contains(*m);
-        // If all other survivors are JGroups members, none can take part in repair. But the tail of
-        // a sequencer contains messages of surviving members, and their possible loss must be
-        // reported.
+        // JGroups members cannot take part in tail repair, so it is normally skipped if all other
+        // survivors are JGroups members. The exception is a departing coordinator in a stack with
+        // SEQUENCER. Its last multicasts relay messages of surviving members, so repair still runs
+        // in order to report their possible loss.
         let ordered = cx.ask_above(|reply| Query::Sequencer(reply)).is_some()
             && !view.contains(current.coordinator());
         capabilities::is_rgroups(local)
@@ -144,7 +146,8 @@ impl Gms {
             self.last_merge = LastMerge::of(&view, digest);
         }
         let removes = self.latest().is_some_and(|v| v.members.iter().any(|m| !view.contains(*m)));
-        // A synchronous view waits for the coordinator's multicasts, so it cannot overtake them.
+        // Record whether the view has arrived ahead of the coordinator's earlier multicasts. That
+        // is unnecessary for a synchronous view, which is installed only after those multicasts.
         if removes && !is_synchronous(&view) && view.coordinator() != cx.local() {
             self.stream.on_removal(view.id, self.pending.is_some());
         }
@@ -158,16 +161,20 @@ impl Gms {
             self.install(Arc::clone(&old.view), Windows::Follow, None, cx);
         }
         if let Some(old) = replaced {
-            // The sender must not wait for a view that will never be installed.
+            // Acknowledge the replaced view, which will never be installed, so that its sender
+            // stops waiting.
             if let Some(to) = old.ack_to {
                 cx.send_down(payload::view_ack(to));
             }
             announcers = old.announcers;
-            // Messages from members that are now excluded belong to their tails. Before a
-            // synchronous view change, everything that the layers below have delivered belongs to
-            // the old view.
+            // Messages that were deferred for the replaced view stay deferred, with two exceptions
+            // that are delivered now. Messages from a member that the new view excludes are among
+            // that member's last messages, which precede the view. And if the new view is
+            // synchronous, everything that the layers below have already delivered belongs to the
+            // old view.
             for mut batch in old.waiting {
-                // Drop views that follow a merged view which this member will not install.
+                // Drop the announcements of later views that were deferred behind the replaced
+                // merged view, because this member will not install that merged view.
                 batch.retain(|m| m.headers.get(ProtId::GMS).is_none());
                 match view.contains(batch.src) && !is_synchronous(&view) {
                     true => waiting.push(batch),
@@ -180,7 +187,8 @@ impl Gms {
             return waiting.into_iter().for_each(|batch| cx.deliver_up(batch));
         }
         announcers.retain(|m| view.contains(*m));
-        // This member is added when its announcement loops back; see `own_announcement`.
+        // If this member announced the view, it is added to `announcers` only when its announcement
+        // loops back; see `own_announcement`.
         if from != cx.local() {
             announcers.insert(from);
         }
@@ -192,9 +200,10 @@ impl Gms {
         cx.raise(Dir::Down, FlushEvent::Freeze { view: frozen, synchronous: timeout });
     }
 
-    /// Allows the pending view to be replaced because it may be waiting for a report from `m`,
-    /// which is gone. No member acknowledges a view before installing it, so the acknowledgement
-    /// round ends early.
+    /// Allows the pending view to be replaced, because its tail repair may be waiting for a report
+    /// from `m`, which is now suspected. The coordinator creates no new view while it collects
+    /// acknowledgements, and no member acknowledges a view before installing it, so the collection
+    /// is ended early.
     pub(super) fn unblock_pending_view(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let waiting = self.pending.as_ref().filter(|p| p.view.contains(m)).map(|p| p.view.id);
         if waiting.is_some() && self.acks.as_ref().map(|a| a.view) == waiting {
@@ -232,8 +241,8 @@ impl Gms {
     /// Returns whether regular multicasts from `src` must be deferred until the pending view is
     /// installed.
     pub(super) fn defers_multicasts_of(&self, src: Uuid) -> bool {
-        // In a synchronous view change, the layers below already hold back messages of the new
-        // view.
+        // In a synchronous view change GMS defers nothing, because the layers below already hold
+        // back the messages of the new view.
         let behind = |p: &Pending| !p.synchronous && p.announcers.contains(&src);
         self.pending.as_ref().is_some_and(behind)
     }

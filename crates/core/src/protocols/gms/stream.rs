@@ -2,7 +2,8 @@
 //!
 //! A member normally accepts a view when its announcement is delivered, that is, after all earlier
 //! multicasts of the coordinator. A lagging member receives the view by unicast instead, and those
-//! multicasts arrive after it. SEQUENCER must know which ones they are (decision 067).
+//! multicasts arrive after it: the view has *overtaken* them. SEQUENCER must be able to identify
+//! them, because they were sent before the view removed any members (decision 067).
 
 use crate::{Uuid, ViewId};
 
@@ -21,9 +22,11 @@ enum Lag {
     /// No view has overtaken its announcement.
     #[default]
     None,
-    /// The view with this number has overtaken its announcement, which has not arrived yet.
+    /// The view with this number was accepted before its multicast announcement, which has not
+    /// arrived yet.
     Behind(u64),
-    /// The overtaken announcement has arrived as this multicast.
+    /// The announcement has since arrived as multicast `seqno` of `src`. Only the earlier
+    /// multicasts of `src` were overtaken.
     CaughtUp { src: Uuid, seqno: i64 },
 }
 

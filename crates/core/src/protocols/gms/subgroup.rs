@@ -66,7 +66,8 @@ impl Gms {
         );
         let alone = members.len() == 1;
         if !alone {
-            // The local entry is taken when this request loops back, so that it covers the request.
+            // This member records its own digest entry only when this multicast request loops back,
+            // so that the entry includes the seqno of the request itself.
             cx.send_down(payload::digest_request(&id));
         }
         let until = cx.now + self.config.merge_timeout / 2;

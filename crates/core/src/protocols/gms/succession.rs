@@ -24,9 +24,10 @@ fn succeeds(announced: &Announced, ours: &View) -> bool {
 }
 
 impl Gms {
-    /// Returns whether `announced` is a successor's view that replaces the pending view (accepted
-    /// but not installed) with the same number. Members that wait for the successor's view will
-    /// never install the other one.
+    /// Returns whether `announced` comes from the successor of a failed coordinator and replaces
+    /// that coordinator's pending view (accepted but not installed) with the same number. The
+    /// pending view must give way because it cannot complete: members that already wait for the
+    /// successor's view will never install it.
     pub(super) fn replaces_pending(&self, announced: &Announced) -> bool {
         let id = announced.id();
         let Some(waiting) = self.pending.as_ref().map(|p| p.view()) else { return false };
@@ -36,7 +37,9 @@ impl Gms {
             && (self.requests.is_departing(creator) || succeeds(announced, waiting))
     }
 
-    /// Sends the local view to a successor that missed it, and whose own view was rejected for its
+    /// Sends the local view to `src` if `src` has succeeded a failed coordinator without receiving
+    /// that coordinator's last view. This member has just rejected the view that `src` announced
+    /// because its number is too low. The reply lets `src` announce its view again with a higher
     /// number.
     pub(super) fn send_missed_view(&self, src: Uuid, announced: &Announced, cx: &mut Cx<'_>) {
         let Some(ours) = self.latest() else { return };
@@ -45,9 +48,10 @@ impl Gms {
         }
     }
 
-    /// Returns whether `theirs`, sent by a member of the view that this member created, prevents
-    /// `src` from accepting that view: it comes from an excluded coordinator and has the same or a
-    /// higher number.
+    /// Returns whether `theirs`, a view received from `src`, is the last view of a failed
+    /// coordinator that this member missed before taking over. That is the case if this member's
+    /// own view excludes the creator of `theirs`, and `theirs` has the same or a higher number.
+    /// `src` cannot accept this member's view until it is announced with a higher number.
     pub(super) fn was_missed_here(&self, src: Uuid, theirs: &Announced, local: Uuid) -> bool {
         let Announced::Full(theirs, _) = theirs else { return false };
         let id = theirs.id;

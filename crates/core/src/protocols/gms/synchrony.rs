@@ -1,7 +1,9 @@
-//! View synchrony: view changes in which all members first agree on the delivered messages.
+//! View synchrony: view changes in which all members first agree on the delivered messages. Such a
+//! view change, and the view that it installs, is called *synchronous*.
 //!
-//! Reliable multicast handles the messages. This module decides which view changes are synchronous,
-//! and records the digest at the start of each view so that joiners begin exactly there.
+//! The reliable multicast layer runs that agreement. This module decides which view changes are
+//! synchronous, and records the digest (each member's multicast seqnos) at the start of each view,
+//! so that a joiner receives exactly the multicasts sent from that point on.
 
 use super::Gms;
 use super::member::Windows;
@@ -19,8 +21,10 @@ pub(super) fn is_synchronous(view: &View) -> bool {
 }
 
 impl Gms {
-    /// Returns whether `view` must be announced without a seqno. During a synchronous view change,
-    /// the participants' multicasts with a seqno are not delivered until the view is installed.
+    /// Returns whether `view` must be announced as an unreliable multicast, which has no seqno.
+    /// During a synchronous view change, reliable multicasts are held back until the new view is
+    /// installed. A reliable announcement would be held back too, so the receivers would never
+    /// learn of the view that they have to install.
     pub(super) fn announces_unnumbered(&self, view: &View) -> bool {
         is_synchronous(view) || self.has_synchronous_pending()
     }
@@ -30,8 +34,8 @@ impl Gms {
         self.pending.as_ref().is_some_and(super::Pending::is_synchronous)
     }
 
-    /// Reports the change from `previous` to `view` if view synchrony is enabled but does not apply
-    /// to it.
+    /// Notifies the application that the change from `previous` to `view` is not synchronous, if
+    /// this member has view synchrony enabled but some member of `view` does not.
     pub(super) fn check_synchrony(&mut self, previous: &View, view: &View, cx: &mut Cx<'_>) {
         if self.config.view_synchrony && previous.id != view.id && !is_synchronous(view) {
             self.report_not_synchronous(view.id, cx);
@@ -47,9 +51,10 @@ impl Gms {
         cx.notify_app(AppEvent::NotSynchronous { view });
     }
 
-    /// Returns the digest at the start of `view`, which is about to be installed: the current
-    /// windows of existing members, the merge digest for members that a merge adds, and zero for
-    /// joiners.
+    /// Returns the digest at the start of `view`, which is about to be installed, or `None` if this
+    /// member does not use view synchrony. An existing member's entry is the current position of
+    /// the local receive window for it, a member that a merge adds has its entry from the merge
+    /// digest, and a joiner's entry is zero.
     pub(super) fn start_of(&self, view: &View, windows: &Windows, cx: &Cx<'_>) -> Option<Digest> {
         if !capabilities::synchronizes(cx.local()) {
             return None;
@@ -92,8 +97,8 @@ impl Gms {
     }
 }
 
-/// If `enabled`, marks an announcement as unreliable. Without a seqno, it can overtake its sender's
-/// earlier multicasts.
+/// If `enabled`, marks a view announcement as unreliable. It then gets no seqno, and is delivered
+/// on arrival instead of waiting for its sender's earlier multicasts.
 pub(super) fn unnumbered(mut announcement: Message, enabled: bool) -> Message {
     if enabled {
         announcement.wire.flags |= Flags::NO_RELIABILITY;

@@ -1,8 +1,9 @@
 //! Recovers a missed view.
 //!
-//! JGroups announces a view once and does not retransmit it to members that have not acknowledged
-//! it. If the lost announcement was its sender's last multicast, no seqno gap reveals the loss.
-//! Traffic from members that have the view soon reveals it, and the view is then requested.
+//! A JGroups coordinator announces a view once and does not retransmit it to members that have not
+//! acknowledged it. If the lost announcement was the coordinator's last multicast, no seqno gap
+//! reveals the loss. This member instead notices it when another member reports a newer view id, or
+//! when an unknown sender's message arrives, and then requests the view.
 
 use super::{Gms, Role, VIEW_RECOVERY, payload};
 use crate::{Cx, Uuid};
@@ -28,8 +29,9 @@ impl Gms {
     /// Schedules a view request because `from` reported a newer view, or sent a message without
     /// being in any known view.
     pub(super) fn on_newer_view(&mut self, from: Uuid, cx: &mut Cx<'_>) {
-        // A coordinator creates the views itself, an excluded member may be in another partition,
-        // and a pending view is already known.
+        // No request is needed in three cases: this member is the coordinator and creates the views
+        // itself; `from` was excluded, so its view may belong to another partition; or the newer
+        // view has already arrived and waits to be installed.
         let known = self.pending.is_some();
         if known || !matches!(self.role, Role::Member) || self.excluded.contains(&from) {
             return;
@@ -41,7 +43,8 @@ impl Gms {
     }
 
     /// Requests the view, which has not arrived in time, from a member of the local view. Prefers
-    /// the member that indicated the newer view. That member responds only if its view differs.
+    /// the member that indicated the newer view. The recipient responds only if its view differs
+    /// from the local one.
     pub(super) fn request_newer_view(&mut self, cx: &mut Cx<'_>) {
         let member = matches!(self.role, Role::Member);
         let Some(view) = self.latest().filter(|_| member).cloned() else {

@@ -1,6 +1,7 @@
-//! Probes for lost members. For a few minutes after a view has excluded members, the coordinator
-//! announces its view to them every few seconds. Partitions often heal quickly, whereas the regular
-//! announcements are up to 45 s apart.
+//! Probes for lost members, that is, members that a view excluded although they did not request to
+//! leave. For a few minutes after the exclusion, the coordinator announces its view to them every
+//! few seconds. A partition that heals quickly is thus detected without waiting for the regular
+//! announcements, which are up to 45 s apart.
 
 use crate::{Cx, Time, Uuid, View};
 use alloc::collections::BTreeSet;

@@ -230,8 +230,9 @@ impl Merge3 {
         if own.coordinator() != local {
             return;
         }
-        // If the other view's creator is in the local view, the other view is outdated, and its
-        // creator does not compete for leadership.
+        // Check early if this member expects to lead the merge, which the coordinator with the
+        // lowest UUID does. If the other view's creator or its reporter is in the local view, the
+        // other view is taken to be outdated, so this member leads regardless of the UUIDs.
         let leads = local < id.creator || own.contains(id.creator) || own.contains(src);
         let at = cx.now + if leads { EARLY_CHECK } else { LATER_CHECK };
         if cx.armed(EARLY).is_none_or(|armed| at < armed) {
@@ -252,7 +253,8 @@ impl Merge3 {
         if by_view.len() < 2 || self.round.is_some() {
             return;
         }
-        // Query both creators and reporters: a creator may be gone, and a reporter may not be a
+        // For each view id, request the full view from both its creator and one member that
+        // announced it. The creator may be gone, and the announcing member may not be a
         // coordinator.
         let both = by_view.iter().flat_map(|(id, m)| [id.creator, *m]).filter(|m| *m != local);
         let limit = self.config.max_participants_in_merge as usize;
@@ -281,8 +283,10 @@ impl Merge3 {
         }
     }
 
-    /// Requests the views of members that appear in several views. A member assigned to the wrong
-    /// partition would skip messages that it could still receive.
+    /// Requests the current view from each member that appears in several of the collected views,
+    /// to learn which partition it is really in. If the merge assigned it to the wrong partition,
+    /// it would skip messages that it could still receive. Passes the views to GMS once no such
+    /// member is left to ask.
     fn query_ambiguous_members(&mut self, cx: &mut Cx<'_>) {
         let limit = self.config.max_participants_in_merge as usize;
         let Some(round) = self.round.as_mut() else { return };
@@ -487,7 +491,8 @@ impl Protocol for Merge3 {
             }
             EARLY => self.check(cx),
             PROBE => self.probe_lost_members(cx),
-            // REPORTS: members that have not responded are not queried again before the next check.
+            // The REPORTS timer: continue with the views that have arrived. Members that have not
+            // responded are not queried again before the next check.
             _ => self.query_ambiguous_members(cx),
         }
     }

@@ -1,10 +1,12 @@
 //! The follower role in PRIMARY: replies to the heartbeats of the leader (the view's first voting
 //! member) and holds a lease, a period during which it may consider the view primary.
 //!
-//! Each heartbeat starts a numbered round. When the leader starts round *k*, it has received this
-//! member's reply to an earlier round. If enough members then reply to round *k*, the round is
-//! *confirmed*: they were still in this view at some time after that earlier reply. The follower's
-//! lease therefore starts at the time of that reply.
+//! Each heartbeat starts a numbered round. The heartbeat of round *k* names the latest earlier
+//! round for which the leader has received this member's reply. If enough members then reply to
+//! round *k*, a later heartbeat reports that round as *confirmed*. This proves that those members
+//! were still in this view at some time after this member sent the earlier reply. The follower
+//! therefore counts its lease from the time at which it sent that reply, and needs only its own
+//! clock.
 
 use super::Primary;
 use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
@@ -62,7 +64,8 @@ impl Primary {
         else {
             return;
         };
-        // A later heartbeat supersedes a delayed one.
+        // Ignore a heartbeat that arrives after a later one, and all heartbeats once this member
+        // has resigned.
         if heartbeat.round <= f.newest || self.resigned {
             return;
         }

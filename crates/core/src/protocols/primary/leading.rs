@@ -15,7 +15,8 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Number of recent rounds whose replies still count.
+/// Number of recent heartbeat rounds that are tracked. A reply to an older round does not renew the
+/// lease.
 const ROUNDS: usize = 8;
 /// Number of heartbeats sent as soon as the previous one is answered, so that all members obtain a
 /// lease on a new view quickly.
@@ -26,8 +27,8 @@ const EAGER_HEARTBEATS: u8 = 3;
 enum LeaderPhase {
     /// Collecting the members' records.
     Asking,
-    /// The view is not eligible to become primary. Some followers have possibly not learned this
-    /// yet.
+    /// The view is not eligible to become primary. Heartbeats continue until all followers have
+    /// learned this.
     Refused,
     /// The view is eligible to become primary. Not all members have agreed yet.
     Agreeing,

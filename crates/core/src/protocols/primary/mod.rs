@@ -146,7 +146,8 @@ impl Primary {
         cx.disarm(HEARTBEAT);
         self.publish(cx);
         match epoch.voters.first() {
-            // The others no longer wait for this member, so it must neither hold nor grant a lease.
+            // This member has resigned, so the others no longer wait for its lease to expire. It
+            // must therefore neither hold a lease as a follower nor grant one as the leader.
             _ if self.resigned => {}
             Some(leader) if *leader == local => {
                 self.leading = Some(Leading::new(epoch, local));
@@ -167,7 +168,9 @@ impl Primary {
     /// it is not.
     fn claim(&self) -> PrimaryClaim {
         let minority = match self.config.minority {
-            // Members join one by one. If they left views below the quorum, no group would ever form.
+            // Until a first primary view exists, refuse to send instead of leaving. Members join
+            // one by one, so the first views are below the quorum, and if members left those, no
+            // group would ever form.
             Minority::Leave if self.record.formed.is_none() => Minority::Refuse,
             configured => configured,
         };
@@ -221,8 +224,10 @@ impl Primary {
         if changed {
             cx.notify_app(AppEvent::Primary { view, primary_status });
         }
-        // After a pause, an expired lease can be renewed before its timer fires. Operations that
-        // arrived in between are waiting for this event.
+        // Also raise the event if an expired lease was renewed without a change of the published
+        // status. That happens when the process was paused and the renewal is handled before the
+        // expiry timer. Operations submitted while the lease was expired are blocked until this
+        // event.
         if changed || (primary_status == PrimaryStatus::Yes && !was_primary) {
             cx.raise(Dir::Up, MembershipEvent::Primary(primary_status));
         }
@@ -325,7 +330,8 @@ impl Protocol for Primary {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.resigned = false,
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => self.resign(cx),
-            // A member resigns before it requests to leave.
+            // A member always resigns before it requests to leave, so its leave request counts as a
+            // resignation even if the `Resign` message was lost.
             (Dir::Up, Event::Membership(MembershipEvent::Leaves(member))) => {
                 self.note_resignation(*member)
             }

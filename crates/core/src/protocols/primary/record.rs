@@ -68,10 +68,11 @@ pub(super) struct CombinedHistory {
 }
 
 impl CombinedHistory {
-    /// Combines the voting histories of members that are now in one view, and so can no longer
-    /// agree to an earlier one.
+    /// Combines the voting histories of the members of a new view. Having installed that view, they
+    /// can no longer agree to make an earlier one primary, so their histories are final.
     pub(super) fn of(records: &BTreeMap<Uuid, VotingRecord>) -> Self {
-        // Of two copies of an epoch, the shorter one reflects more resignations.
+        // Take the newest primary view. If several members recorded it, prefer the record with the
+        // fewest voters, from which the most resigned members have been removed.
         let formed = records.values().filter_map(|r| r.formed.as_ref());
         let formed = formed.max_by_key(|e| (e.id, Reverse(e.voters.len())));
         let newer = |e: &Epoch| formed.is_none_or(|f| e.id > f.id);
@@ -79,8 +80,9 @@ impl CombinedHistory {
         for e in records.values().flat_map(|r| &r.attempts).filter(|e| newer(e)) {
             open.insert(e.id, e);
         }
-        // A view becomes primary only if all its members agree. A member that has not agreed yet
-        // never will.
+        // A view becomes primary only if all its voters agree. If one of its voters is in `records`
+        // and has not agreed, it never will, so that view cannot have become primary and is
+        // dropped.
         let all_agreed = |e: &Epoch| {
             let mut known_records = e.voters.iter().filter_map(|m| records.get(m));
             known_records.all(|r| r.attempts.iter().any(|a| a.id == e.id))
@@ -89,8 +91,9 @@ impl CombinedHistory {
         Self { formed: formed.cloned(), open }
     }
 
-    /// Removes the members that have resigned. A resignation is not retransmitted, so this is how
-    /// the leader passes it on to members that missed it.
+    /// Removes the members that have resigned from the voters of each view, unless no voter would
+    /// remain. A resignation is not retransmitted, so members that missed one learn of it when the
+    /// leader sends them the resulting history.
     pub(super) fn without(mut self, resigned: &BTreeSet<Uuid>) -> Self {
         for epoch in self.formed.iter_mut().chain(&mut self.open) {
             let voters = remaining(&epoch.voters, resigned);

@@ -1,7 +1,8 @@
 //! The policies that decide whether a partition is eligible to become primary.
 //!
-//! Under every policy, any two valid successors of the same view have a member in common. All
-//! guarantees of PRIMARY follow from that.
+//! Under every policy, any two partitions that are eligible to succeed the same primary view have a
+//! member in common, so two disjoint partitions can never both become primary. All guarantees of
+//! PRIMARY follow from that.
 
 use crate::Uuid;
 use crate::types::attributes::AttrValue;
@@ -16,8 +17,9 @@ pub enum PrimaryPolicy {
     KeepMajority,
     /// Any partition with at least `quorum` members.
     StaticQuorum,
-    /// The partition with the oldest member of the last primary view. If that view had three or
-    /// more members and the oldest is alone, the partition with all the others.
+    /// The partition with the oldest member of the last primary view. As an exception, if that view
+    /// had three or more members and the oldest is separated from all of them, the partition that
+    /// contains all the other members is primary instead.
     KeepOldest,
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Backlog {
     refused: FragmentRefusal,
     /// Number of times that a destination became blocked.
     blockings: u64,
-    /// Total duration of the blockings that have ended.
+    /// Total time that destinations spent blocked, excluding those that are still blocked.
     blocked_time: Duration,
 }
 
@@ -51,8 +51,8 @@ struct Queue {
     list: VecDeque<QueuedMessage>,
     /// When the destination became blocked.
     since: Time,
-    /// Whether a blocked message without an operation has been reported since this queue was
-    /// created.
+    /// Whether the application has been notified of a blocked message that belongs to no
+    /// application operation. Such messages are reported only once for as long as the queue exists.
     reported_unowned: bool,
 }
 

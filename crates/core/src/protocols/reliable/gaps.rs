@@ -48,14 +48,16 @@ pub(crate) struct Gaps {
     list: VecDeque<Gap>,
     /// The estimated reordering delay, which is a lower bound for the early delay.
     reordering: Duration,
-    /// Number of consecutive gaps that closed only after a request. Reset in each round, because a
-    /// request may have been premature.
+    /// Number of consecutive gaps that closed only after a retransmission request, which suggests
+    /// loss rather than reordering. It is reset in each periodic round, because a message that was
+    /// requested too early may only have been delayed.
     losses: u32,
     /// Whether a synchronous send is waiting behind a gap.
     urgent: bool,
     /// The moving average of the response time, or `None` before the first response.
     response_time: Option<Duration>,
-    /// When the lowest missing message last arrived. The rest of that response may be in flight.
+    /// When a requested message last arrived that was the lowest missing one. The backoff before a
+    /// repeated request counts from this time, because the rest of that response may be in flight.
     progressed_at: Time,
 }
 
@@ -101,13 +103,15 @@ impl Gaps {
         match requested {
             None => self.reordering = self.reordering.max(now.since(since) * 3),
             Some(requested) => {
-                // This may be the response to an earlier request. The backoff was then too short,
-                // and this sample still increases it.
+                // The sample is measured from the last request, although the message may be the
+                // response to an earlier one. In that case the backoff was too short, and including
+                // the sample still lengthens the backoff.
                 let took = now.since(requested.last);
                 self.response_time = Some(self.response_time.map_or(took, |t| (t * 7 + took) / 8));
-                // Retransmissions that other members requested are multicast and look like
-                // reordering here. Without this decay, each member of a lossy group would learn to
-                // wait three times as long as the others.
+                // Lower the reordering estimate, because this gap was a real loss. A multicast
+                // retransmission that another member requested closes a gap without a local
+                // request, so it is mistaken for reordering. Without this decay, each member of a
+                // lossy group would learn to wait three times as long as the others.
                 self.reordering = self.reordering * 7 / 8;
                 if at == 0 && from == seqno {
                     self.progressed_at = now;

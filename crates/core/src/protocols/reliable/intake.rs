@@ -4,9 +4,12 @@
 //! when its window is full, so the sender's window bounds the memory for unconsumed messages.
 //!
 //! Unconsumed messages are counted, not listed: if three are outstanding, the last three sequence
-//! numbers stay unacknowledged, whichever messages they are. The local application cannot consume
-//! while it waits for one of its own operations. In that case up to one window is acknowledged in
-//! advance, and later consumption pays off that advance first.
+//! numbers stay unacknowledged, whichever messages they are.
+//!
+//! The local application cannot consume messages while it waits for one of its own operations, such
+//! as a blocked send. So that members do not block each other, the receiver then acknowledges up to
+//! one window of messages before they are consumed. Afterwards, the acknowledgement advances again
+//! only once the application has consumed those messages.
 
 use super::window::Window;
 use crate::wire::{Flags, Hints, ProtId};
@@ -100,8 +103,9 @@ impl Intake {
                 continue;
             }
             let length = m.wire.length();
-            // Exempt messages need not be consumed, but their sender retains them until they are
-            // acknowledged.
+            // `NO_FC` and control messages are acknowledged without waiting for consumption. Their
+            // bytes still count towards the threshold for an immediate acknowledgement, because
+            // their sender retains them until they are acknowledged.
             match pool.filter(|_| !m.has(Flags::NO_FC) && !is_control(m)) {
                 Some(pool) => {
                     let bytes = u32::try_from(length).unwrap_or(u32::MAX);
@@ -124,8 +128,9 @@ impl Intake {
         }
     }
 
-    /// Starts a new epoch and forgets the unconsumed messages, because the window is new or they
-    /// will never be consumed.
+    /// Stops waiting for the consumption of the messages passed up so far, and starts a new epoch
+    /// so that their receipts are ignored. Used when the window is new or those messages will never
+    /// be consumed.
     pub(super) fn renew(&mut self, epoch: u32) {
         (self.epoch, self.unconsumed, self.unconsumed_bytes) = (epoch, 0, 0);
         self.granted = 0;
@@ -138,7 +143,8 @@ impl Intake {
     }
 
     /// Returns how many more messages and bytes this member may send to itself. Such messages have
-    /// no window. `ahead` allows one extra window.
+    /// no send window, so the capacity limits the unconsumed ones instead. `ahead` doubles the
+    /// limit, for use while the application waits for an operation and cannot consume.
     pub(super) fn free(&self, capacity: &Capacity, ahead: bool) -> (u64, u64) {
         let windows = if ahead { 2 } else { 1 };
         let messages = windows * u64::from(capacity.messages);
@@ -196,8 +202,9 @@ impl Intake {
     }
 }
 
-/// Whether `m` is control traffic. Hints are not on the wire, so a receiver relies on `NO_FC`, and on
-/// the header for the protocols in which JGroups does not always set that flag.
+/// Returns whether `m` is control traffic. The `CONTROL` hint is not transmitted, so a receiver
+/// normally recognizes control traffic by the `NO_FC` flag. JGroups does not always set that flag
+/// on GMS, MFC and UFC messages, so this function also checks for their headers.
 pub(super) fn is_control(m: &Message) -> bool {
     m.hints.contains(Hints::CONTROL)
         || [ProtId::GMS, ProtId::MFC, ProtId::UFC].into_iter().any(|id| m.headers.get(id).is_some())

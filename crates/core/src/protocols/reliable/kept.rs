@@ -16,7 +16,7 @@ use bytes::Bytes;
 #[derive(Clone, Debug)]
 pub(super) enum Kept {
     /// A message that matches the window's [`Pattern`]. If `wrapped`, the payload is a multicast
-    /// that SEQUENCER has wrapped, and one more header can be recovered from it.
+    /// that SEQUENCER has wrapped, and the SEQUENCER header is rebuilt from the payload too.
     Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
     /// Any other message, stored in full.
     Whole(Box<wire::Message>),

@@ -11,7 +11,8 @@ use bytes::{Bytes, BytesMut};
 /// Payloads up to this length, in bytes, are copied. Larger ones use enough of their buffer to
 /// justify keeping it.
 const SMALL: usize = 1024;
-/// Message runs with at least this many payload bytes are not copied, for the same reason.
+/// Message runs (consecutive multicasts processed as a unit) with at least this many payload bytes
+/// are not copied, because together they use enough of their buffer to justify keeping it.
 const LONG_RUN: usize = 16 * 1024;
 /// The size of a chunk, in bytes.
 const CHUNK: usize = 16 * 1024;

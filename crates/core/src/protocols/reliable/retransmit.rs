@@ -16,7 +16,8 @@ pub(super) const EARLY: TimerKey = TimerKey(1);
 /// Timer for the periodic round.
 pub(super) const TICK: TimerKey = TimerKey(2);
 
-/// Maximum number of lists per window and round. Further gaps wait for the next round.
+/// Maximum number of retransmission requests (each a list of sequence numbers) per window and
+/// round. Further gaps wait for the next round.
 const MAX_LISTS: usize = 32;
 /// Maximum number of messages retransmitted for one request. The requester asks again for the rest.
 pub(super) const MAX_RESENT: usize = 8192;
@@ -46,8 +47,9 @@ impl RetransmitBudget {
     /// Maximum payload per turn, in bytes.
     pub(super) const BYTES: usize = 8 * MAX_RESENT_BYTES;
 
-    /// Records a request, and returns whether it is a copy of the previous one. A requester waits
-    /// at least [`MIN_PAUSE`] before it repeats a request, so the network made that copy.
+    /// Records a request, and returns whether it is a network duplicate of the previous one. A
+    /// requester waits at least [`MIN_PAUSE`] before it repeats a request, so an identical request
+    /// that arrives much sooner must have been duplicated by the network.
     pub(super) fn is_duplicate(
         &mut self,
         requester: Uuid,
@@ -112,8 +114,8 @@ impl Schedule {
             return;
         };
         if self.early_at.is_none_or(|armed| at < armed) {
-            // Gaps that exceeded the list limit are due immediately, but must wait for a later
-            // turn.
+            // Gaps that did not fit into the last `MAX_LISTS` requests are already due. Wait at
+            // least `MIN_PAUSE`, so that they are requested in a later turn and not in this one.
             let at = at.max(cx.now + MIN_PAUSE);
             self.early_at = Some(at);
             cx.arm(EARLY, at);

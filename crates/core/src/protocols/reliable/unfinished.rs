@@ -43,7 +43,9 @@ impl Unfinished {
             self.messages.remove(&(author, id));
             return;
         }
-        // A sequencer orders one author's messages one after the other.
+        // A sequencer finishes one message of an author before it starts the next. Any other
+        // unfinished message that it was ordering for this author has therefore been abandoned, and
+        // is forgotten.
         self.messages
             .retain(|key, sent| !(ordered && sent.ordered && key.0 == author) || key.1 == id);
         let sent = self.messages.entry((author, id)).or_default();

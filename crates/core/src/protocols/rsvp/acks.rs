@@ -22,8 +22,8 @@ use crate::{
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// Maximum number of acknowledgements remembered until their message reaches this layer. Beyond it,
-/// a message is acknowledged twice.
+/// Maximum number of messages remembered as acknowledged while they were still in a receive window.
+/// A message that is not remembered is acknowledged a second time when it reaches this layer.
 const MAX_EARLY: usize = 65_536;
 
 /// The acknowledgements that this member has yet to send.
@@ -34,11 +34,12 @@ pub(super) struct PendingAcks {
     early: BTreeSet<(Uuid, i16)>,
     /// Out-of-band messages that wait for earlier messages.
     ahead: Vec<Ahead>,
-    /// Sources with a consumed message whose acknowledgement is due unless an earlier message is
-    /// missing.
+    /// Sources whose next acknowledgement no longer waits for the application. It is sent at the
+    /// end of the event-loop iteration, or later if an earlier message has not arrived yet.
     stalled: BTreeSet<Source>,
-    /// Members to which a failure was reported. That response and later ones are sent in order, so
-    /// that none overtakes it.
+    /// Members to which this member has reported that its application failed to handle a message.
+    /// That response and all later ones to such a member are sent without `OOB`, so that a later
+    /// success cannot overtake the failure.
     failure_reported_to: BTreeSet<Uuid>,
     pub(super) sent: u64,
     /// The number of acknowledgements for messages that the application failed to handle.
@@ -225,7 +226,8 @@ impl Rsvp {
                 with_level(wire_id as u16 & ID_MASK, SyncLevel::OnContiguous)
             }
             (Disposition::Failed, true) => super::without_level(wire_id),
-            // JGroups has no negative acknowledgement. Its send times out instead.
+            // JGroups has no negative acknowledgement, so no response is sent and the JGroups
+            // member's send times out.
             (Disposition::Failed, false) => return,
         };
         if to == cx.local() {

@@ -25,8 +25,8 @@ const MAX_SEGMENTS: usize = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PendingAck {
     pub(super) id: i16,
-    /// The disposition of the messages that it covers and no earlier acknowledgement did. Set when
-    /// it becomes due.
+    /// The worst result with which the application consumed the messages since the previous
+    /// acknowledgement. Set when this acknowledgement becomes due.
     pub(super) disposition: Disposition,
     since: Time,
     /// Whether the sender was notified that the message has arrived and waits for the application.
@@ -53,24 +53,27 @@ struct Segment {
     owed: Vec<PendingAck>,
     /// Whether the next message may be counted here regardless of its seqno.
     open: bool,
-    /// The messages that are counted here if they arrive late. Includes the coverage of earlier
-    /// segments.
+    /// The highest seqnos that the acknowledgements of this segment and of earlier ones cover. A
+    /// message that arrives late is counted in the first segment whose coverage includes it.
     coverage: Coverage,
     /// The highest positions of its messages.
     latest: Coverage,
-    /// Whether it contains a message that overtook the one that ends it.
+    /// Whether the segment also counts a message with a higher seqno than the synchronous message
+    /// that ends it, because that later message arrived first.
     overtaken: bool,
 }
 
 impl Segment {
     /// Returns whether the segment is closed and consumed, and has no pending acknowledgement. A
-    /// segment that a flush ended never has one.
+    /// segment that was closed for a flush, and not by a synchronous message, has no
+    /// acknowledgement to wait for.
     fn is_finished(&self) -> bool {
         !self.open && self.unconsumed == 0 && self.owed.is_empty()
     }
 }
 
-/// Removes the leading finished segments. The next acknowledgement reports their failures.
+/// Removes the leading finished segments. Their dispositions carry over to the following segment,
+/// so that the next acknowledgement reports any failure in them.
 fn remove_finished(segments: &mut VecDeque<Segment>) {
     while segments.len() > 1 && segments[0].is_finished() {
         segments[1].disposition = segments[1].disposition.max(segments[0].disposition);
@@ -105,7 +108,8 @@ impl ConsumptionTracker {
         if let ([only], []) = segments.as_mut_slices() {
             only.unconsumed += messages.len() as u64;
             messages.iter_mut().for_each(|m| m.receipt.place = only.place);
-            // Regular messages of one batch arrive in order.
+            // Regular messages of one batch arrive in order, so only the last one can raise
+            // `latest`.
             let in_order = messages.first().is_some_and(|m| !m.has(Flags::OOB));
             let skipped = if in_order { messages.len() - 1 } else { 0 };
             messages[skipped..].iter().for_each(|m| only.latest.extend(streams.position_of(m)));
@@ -264,12 +268,15 @@ impl ConsumptionTracker {
             let disposition = core::mem::take(&mut first.disposition);
             due.extend(first.owed.drain(..).map(|owed| PendingAck { disposition, ..owed }));
             if first.overtaken && disposition == Disposition::Failed {
-                // The failure may be that of a message that only the next acknowledgement covers.
+                // The message that failed may be the later one that arrived first, which only the
+                // next acknowledgement covers. Keep the failure, so that the next acknowledgement
+                // reports it too.
                 first.disposition = disposition;
             }
             remove_finished(segments);
         }
-        // Nothing that an earlier acknowledgement covered can still arrive.
+        // All messages that the earlier acknowledgements covered have arrived, so the coverage is
+        // no longer needed to recognize late ones.
         if let ([only], []) = segments.as_mut_slices()
             && only.owed.is_empty()
         {
@@ -293,7 +300,7 @@ impl ConsumptionTracker {
                 (s.coverage, s.latest) = Default::default();
             }
             let unconsumed = !segments.is_empty();
-            // A merge may bring the member back.
+            // Keep an open segment for new messages, because a merge may bring the member back.
             segments.push_back(Self::open(last_place));
             unconsumed
         });

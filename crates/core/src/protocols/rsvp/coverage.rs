@@ -1,8 +1,11 @@
-//! Determines the earlier messages that an acknowledgement covers.
+//! Determines the earlier messages that an acknowledgement covers. The acknowledgement of a
+//! synchronous message also confirms the messages that its sender sent before it.
 //!
-//! Without total order they are those with a lower sequence number. With it a sender has two
-//! streams of multicasts: its own (`OOB`, `NO_TOTAL_ORDER`) and its part of the sequencer's. A
-//! sender that uses both puts its position in the other stream into each synchronous multicast
+//! Without total order, these are the messages with a lower sequence number. With total order, a
+//! sender's multicasts travel in two streams: it multicasts those flagged `OOB` or `NO_TOTAL_ORDER`
+//! itself (its own stream), and the sequencer multicasts the others (the sequencer's stream). A
+//! sender that uses both streams adds to each synchronous multicast its position in the stream that
+//! does not carry that multicast, so that receivers can wait for both
 //! (docs/reference/wire-extensions.md).
 
 use super::consumption::Source;
@@ -42,7 +45,8 @@ struct OrderedPosition {
 pub(super) struct Streams {
     /// The number of the installed view.
     view: u64,
-    /// The coordinator, and the number of the first view of its uninterrupted term.
+    /// The coordinator, which is the sequencer under total order, and the number of the view in
+    /// which its term began. A new term begins when the coordinator changes and at every merge.
     sequencer: Option<(Uuid, u64)>,
     /// Whether the application has ever sent a reliable multicast that bypasses total order.
     sent_unordered: bool,
@@ -81,8 +85,9 @@ impl Coverage {
         *self == Self::default()
     }
 
-    /// Returns whether the coverage extends beyond `covered`. The coverage of an ordered message
-    /// has no position in its own stream, because nothing overtakes it there.
+    /// Returns whether this coverage extends beyond `covered` in either stream. If `covered` has no
+    /// position in the sequencer's stream, that stream is ignored. This is the case for a totally
+    /// ordered message, which no message of that stream can overtake.
     pub(super) fn exceeds(&self, covered: &Self) -> bool {
         self.own > covered.own || covered.ordered.is_some_and(|at| self.ordered > Some(at))
     }
@@ -115,7 +120,8 @@ impl Streams {
         self.sequencer.is_some_and(|(_, since)| since > view)
     }
 
-    /// Returns a position after all multicasts of this member on `path` that are no longer queued.
+    /// Returns a stream position at or after every multicast that this member has sent on `path`,
+    /// except for those that are still queued.
     pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<Positions> {
         let stream = if path == Path::Ordered { self.sequencer?.0 } else { cx.local() };
         let digest = cx.ask_below(|reply| Query::DigestOf(stream, reply))?;
@@ -204,11 +210,14 @@ impl Streams {
         let ordered = |at: OrderedPosition| match self.sequencer {
             _ if self.view < at.view => false,
             Some((by, since)) if since <= at.view => is_delivered((by, true), at.number, cx),
-            // The view change has delivered all that this member will get of that stream.
+            // That sequencer's term has ended. This member delivers no more of its stream after the
+            // view change, so there is nothing left to wait for.
             Some(_) | None => true,
         };
-        // Gaps in a replaced connection are never filled. A sender abandons a connection with
-        // unacknowledged messages only when it excludes the receiver, which also ends its waits.
+        // If the sender has replaced the unicast connection, missing messages of the old one never
+        // arrive, so they count as delivered. This cannot mislead the sender: it abandons a
+        // connection with unacknowledged messages only when it excludes the receiver, and then it
+        // no longer waits for that receiver's acknowledgements.
         let is_replaced = |conn_id| {
             cx.ask_below(|reply| {
                 Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id }, reply)

@@ -52,7 +52,8 @@ pub(super) struct Flushes {
     failures_here: BTreeMap<Uuid, u64>,
     /// Whether this member's application discards multicasts because it has chosen not to receive.
     not_receiving: bool,
-    /// The failure count of each member that the last outcome accounted for.
+    /// For each member, its failure count as of the last flush outcome. The member is listed as
+    /// failed again only if it reports a different, non-zero count.
     failures_reported: BTreeMap<Uuid, u64>,
 }
 
@@ -121,12 +122,14 @@ impl Flush {
 /// The condition that a first-phase reply waits for.
 #[derive(Clone, Copy, Debug)]
 enum ReplyCondition {
-    /// The end of the turn (one event-loop iteration), by which the driver has reported its
-    /// backlog.
+    /// The request has just arrived. It waits for the end of the turn (one event-loop iteration),
+    /// by which the driver has reported how many requests it has accepted from the application.
     Received,
-    /// The driver has submitted this many requests.
+    /// Waits until the driver has submitted this many application requests to the stack, which are
+    /// all that it had accepted when the flush request arrived.
     Submitting(u64),
-    /// The accepted multicasts below this serial number have sequence numbers.
+    /// Waits until all accepted multicasts with a lower local serial number than this have left the
+    /// send queues and been assigned sequence numbers.
     Numbering(u64),
 }
 
@@ -354,12 +357,15 @@ impl Rsvp {
                             false
                         }
                     });
-                    // The caller may be the task that reads its own events, so it is enough that
-                    // they are queued.
+                    // For its own flush, this member does not wait for consumption: it is enough
+                    // that the messages are in the event queue. The task that awaits the flush may
+                    // be the one that reads the events, and would deadlock.
                     if !positions.is_empty() || *caller == local {
                         return positions.is_empty();
                     }
-                    // Ordered messages are counted under their authors, not under the sequencer.
+                    // Wait for the unconsumed multicasts of all senders, not only of those in the
+                    // target. The target lists totally ordered messages under the sequencer, but
+                    // their consumption is counted under their authors.
                     *wait = TargetWait::Consuming(tracker.end_multicast_segments());
                 }
                 TargetWait::Consuming(places) => {
@@ -385,8 +391,8 @@ impl Rsvp {
         }
     }
 
-    /// Records that `by` has reached the target. Without a `status`, this is inferred from
-    /// stability.
+    /// Records that `by` has reached the target. `status` is `None` if `by` does not support flush
+    /// and sent no reply, and STABLE has shown that it has delivered the target.
     fn reached(&mut self, number: u64, by: Uuid, status: Option<Status>, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.get_mut(&number) else { return };
         let Some(at) = flush.awaited.iter().position(|m| *m == by) else { return };
@@ -422,7 +428,8 @@ impl Rsvp {
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.failures_here.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
-        // A member that a merge brings back has skipped the messages sent in its absence.
+        // A member that a merge brings back has skipped the messages sent in its absence and will
+        // never deliver them, so it is treated as having left.
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
         for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {

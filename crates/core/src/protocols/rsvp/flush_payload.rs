@@ -19,23 +19,26 @@ const ENTRY_LEN: usize = 16 + 8;
 pub(super) enum FlushMessage {
     /// Requests the member's last multicast seqnos.
     RequestSeqnos,
-    /// The last seqnos of the replying member, of its sequencer, and of the members that do not
-    /// support flush.
+    /// The reply to `RequestSeqnos`: the highest multicast seqnos that the replying member has
+    /// received from itself, from its sequencer, and from the members that do not support flush.
     Sent(Positions),
-    /// Requests a reply once these positions are consumed.
+    /// Requests a reply once the receiver's application has consumed all multicasts up to these
+    /// positions, which are the target of the flush.
     Reach(Positions),
     /// Reports that the requested positions are consumed.
     Reached(Status),
     /// Asks whether a synchronous multicast that was ordered before this position was missed.
     Probe(Positions),
-    /// No acknowledgement of the probed message will follow.
+    /// The reply to `Probe`: the replying member will send no further acknowledgement of the probed
+    /// message. If it has sent none so far, it has missed the message.
     Missed,
 }
 
 /// Positions in the multicast streams of a view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Positions {
-    /// The number of the view. Installing it ends the streams of the members that it removed.
+    /// The number of the view in which the positions were taken. A member that has installed this
+    /// view expects no more multicasts from the members that the view removed.
     pub(super) view: u64,
     /// A sequence number for each listed sender.
     pub(super) streams: Vec<(Uuid, i64)>,
@@ -44,7 +47,8 @@ pub(super) struct Positions {
 /// The outcome of a member's consumption of multicasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
-    /// The number of processing failures since the caller joined the member's view.
+    /// The number of times that the replying member's application has failed to handle multicasts
+    /// since the caller of the flush joined that member's view.
     pub(super) failures: u64,
     /// Whether the member discards multicasts because it has chosen not to receive.
     pub(super) not_receiving: bool,

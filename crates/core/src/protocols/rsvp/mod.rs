@@ -74,12 +74,15 @@ pub struct Rsvp {
     next_key: u64,
     /// JGroups members that have acknowledged a message, and so are known to run RSVP.
     known_responders: BTreeSet<Uuid>,
-    /// The number of acknowledgements that a JGroups member may still send for a wire id that was
-    /// released without its response. They belong to earlier sends, so they are ignored.
+    /// For each JGroups member and wire id, the number of earlier sends that stopped waiting for
+    /// that member without its acknowledgement. That many acknowledgements are ignored if they
+    /// arrive, so that they cannot complete a later send that reuses the id.
     late_acks: BTreeMap<(Uuid, i16), u64>,
     /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
-    /// Members whose failure no caller has seen. The next outcome reports it.
+    /// Members that failed to handle or missed a message, and that no outcome has reported to a
+    /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`
+    /// that such a member acknowledges lists it as failed.
     unreported_failures: BTreeSet<Uuid>,
     reports: reports::Reports,
     /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
@@ -217,7 +220,8 @@ impl Protocol for Rsvp {
                 self.arrived(*from, *id, cx)
             }
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => self.covered(*id, *by, cx),
-            // The application's operations are withdrawn individually after this event.
+            // `Closing` ends only the flushes. Synchronous sends are ended by the `Withdraw` events
+            // that follow it, one for each operation.
             (Dir::Down, Event::Membership(MembershipEvent::Closing)) => self.close_flushes(cx),
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.disconnect(cx);
@@ -244,7 +248,8 @@ impl Protocol for Rsvp {
             return self.send_arrival_notices(cx);
         }
         let id = key.0 as u16;
-        // If the message is not admitted yet, the admission layer withdraws it as "not sent".
+        // If flow control has not admitted the application's message yet, the timeout is left to
+        // the admission layer, which withdraws the message and reports it as not sent.
         if self.syncs.get(&id).is_some_and(|s| s.admitted || s.op.is_none()) {
             self.finish(id, SyncEnd::TimedOut, cx);
         }
@@ -255,7 +260,8 @@ impl Protocol for Rsvp {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        // A member that has left has no view, so every sender would appear to have departed.
+        // After this member has left it has no view, and the steps below would wrongly treat every
+        // sender as departed, so they are skipped.
         if cx.group().view.is_none() {
             return;
         }
@@ -269,10 +275,11 @@ impl Protocol for Rsvp {
         match query {
             Query::Syncs(reply) => reply.send(self.syncs.len() as u64),
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
-            // No id is free. All messages wait, to preserve their order.
+            // No id is free for another synchronous send. Reporting no capacity makes ordinary
+            // messages wait as well, so that they cannot overtake a waiting synchronous one.
             Query::SendCapacity { reply, .. } if self.syncs.len() >= MAX_OUTSTANDING => {
                 reply.send(SendCapacity {
-                    limited_by: self.missing_longest(),
+                    limited_by: self.awaited_by_oldest_send(),
                     ..SendCapacity::default()
                 })
             }

@@ -1,8 +1,10 @@
-//! Ends the wait for a member that will never acknowledge a multicast.
+//! Ends the wait for a member that will never acknowledge a synchronous multicast.
 //!
-//! When the sequencer is replaced, members can disagree on the end of its stream. A member can also
-//! skip messages at a merge that their sender never installs. In both cases the member stays in the
-//! sender's view and never responds, so the sender probes it (docs/reference/wire-extensions.md).
+//! When the sequencer (the member that orders multicasts) is replaced, members can disagree on
+//! which of its multicasts was the last. A member can also skip messages when it installs a merged
+//! view that their sender never installs. In both cases the member has missed the message but stays
+//! in the sender's view, so the sender would wait indefinitely. The sender therefore sends a probe,
+//! which asks the member whether it has missed the message (docs/reference/wire-extensions.md).
 
 use super::coverage::Coverage;
 use super::flush_payload::{FlushMessage, FlushPayload, Positions};
@@ -46,7 +48,8 @@ impl SyncMulticast {
 pub(super) struct Probe {
     from: Uuid,
     number: u64,
-    /// A position after the probed message in its stream.
+    /// A stream position at or after the probed message. Once this member has delivered up to it,
+    /// the message can no longer arrive.
     position: Coverage,
 }
 

@@ -1,7 +1,8 @@
-//! Failures in outcomes that the application may still discard unread.
+//! Remembers which members the recent outcomes of sends and flushes listed as failed.
 //!
-//! A future can be dropped after its outcome is ready. Each failure is reported only once, so the
-//! failures of such an outcome go into the next one.
+//! The application can drop a future after its outcome is ready, without reading it. Each failure
+//! is reported only once, so the failures in that outcome would be lost. They are looked up here
+//! and reported again in the next outcome.
 
 use crate::{OpId, Uuid};
 use alloc::collections::VecDeque;

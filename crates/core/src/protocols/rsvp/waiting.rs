@@ -35,22 +35,26 @@ pub(super) struct PendingSync {
     /// application.
     received_by: Vec<Uuid>,
     acknowledged: Vec<Uuid>,
-    /// The JGroups members in `acknowledged` whose receipt the reliable layers reported instead.
+    /// The JGroups members that are counted in `acknowledged` because the reliable layers confirmed
+    /// that they received the message, although no RSVP acknowledgement had arrived from them.
     by_stability: Vec<Uuid>,
     failed: Vec<Uuid>,
     /// The addressees that discarded the message because they have chosen not to receive.
     not_receiving: Vec<Uuid>,
     /// The addressees that left before responding.
     left: Vec<Uuid>,
-    /// The number of copies that flow control has not admitted yet.
+    /// The number of copies that flow control has not admitted yet. A message to a subset of the
+    /// members is sent as one unicast copy per addressee; any other message is a single copy.
     pub(super) unadmitted: u32,
     /// Whether at least one copy was admitted. From then on the message cannot be withdrawn.
     pub(super) admitted: bool,
-    /// Whether this member is an explicit addressee. Its consumption is then awaited, not just the
-    /// loopback.
+    /// Whether the addressees were listed explicitly, or the message is a unicast to this member.
+    /// If so, this member acknowledges its own message at the requested level. Otherwise it
+    /// acknowledges as soon as the message loops back.
     names_self: bool,
     pub(super) multicast: Option<SyncMulticast>,
-    /// The view whose members a multicast addresses. This layer may not have been notified of it yet.
+    /// For a multicast, the view from which `awaited` was taken. The event for that view may reach
+    /// this layer after the send, and must then not remove any awaited member.
     view: Option<ViewId>,
     /// Whether the wait has ended. The entry then only reserves the id until the awaited members
     /// respond.
@@ -157,11 +161,12 @@ impl Rsvp {
                 cx.discard(msg, SendRefusal::WouldBlock { by });
                 return Flow::Stop;
             }
-            // A copy that was refused after others were sent would never be acknowledged.
+            // Let the copies wait for credit from here on. If one were refused after others had
+            // been sent, the send would wait for an acknowledgement that never comes.
             msg.hints -= Hints::DONT_BLOCK;
         }
         let Some(id) = self.free_id() else {
-            cx.discard(msg, SendRefusal::WouldBlock { by: self.missing_longest() });
+            cx.discard(msg, SendRefusal::WouldBlock { by: self.awaited_by_oldest_send() });
             return Flow::Stop;
         };
         let background = msg.has(Flags::RSVP_NB);
@@ -252,7 +257,7 @@ impl Rsvp {
 
     /// Returns the awaited members of the send with the earliest deadline. Sends without one come
     /// first.
-    pub(super) fn missing_longest(&self) -> Vec<Uuid> {
+    pub(super) fn awaited_by_oldest_send(&self) -> Vec<Uuid> {
         let oldest = self.syncs.values().min_by_key(|s| s.until);
         oldest.map(|s| s.awaited.clone()).unwrap_or_default()
     }
@@ -314,8 +319,9 @@ impl Rsvp {
         self.finish_if_complete(id, cx);
     }
 
-    /// Handles the response to a probe. It follows any acknowledgement from `by`, so a member that
-    /// is still awaited has missed the message.
+    /// Handles the response to a probe, which asked `by` whether it missed a multicast. The
+    /// response cannot overtake an acknowledgement from `by`, so if `by` is still awaited, it has
+    /// missed the message and is listed as failed.
     pub(super) fn missed(&mut self, by: Uuid, probe: u64, cx: &mut Cx<'_>) {
         let id = probe as u16 & ID_MASK;
         let probed =
@@ -365,7 +371,8 @@ impl Rsvp {
     pub(super) fn level_of_own(&self, wire_id: i16) -> SyncLevel {
         match self.syncs.get(&(wire_id as u16 & ID_MASK)) {
             Some(s) if s.names_self => s.level,
-            // It is enough that the loopback message is in the event queue.
+            // The sender of a multicast does not wait for its own application to consume it. It is
+            // enough that the loopback message is in the event queue.
             Some(_) | None => SyncLevel::OnReceive,
         }
     }
@@ -405,7 +412,8 @@ impl Rsvp {
     }
 
     pub(super) fn finish_if_complete(&mut self, id: u16, cx: &mut Cx<'_>) {
-        // If no member is awaited, the copies that are still queued are for departed members.
+        // If no member is awaited, any copies still queued in flow control are for departed
+        // members, so the send completes without waiting for their admission.
         let complete = |s: &PendingSync| s.awaited.is_empty() && (s.admitted || s.unadmitted == 0);
         if self.syncs.get(&id).is_some_and(complete) {
             self.finish(id, SyncEnd::Complete, cx);
@@ -416,7 +424,8 @@ impl Rsvp {
     /// arrive, because a later send with the same id would mistake that response for its own.
     pub(super) fn finish(&mut self, id: u16, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(sync) = self.syncs.get_mut(&id) else { return };
-        // A deadline or a close can coincide with the view that removes the last awaited member.
+        // The timeout or close may coincide with the view that removes the last awaited member. No
+        // acknowledgement is missing then, so the send is reported as complete.
         let is_settled = sync.awaited.is_empty() && end != SyncEnd::Abandoned;
         let end = if is_settled { SyncEnd::Complete } else { end };
         if !mem::replace(&mut sync.expired, true) {
@@ -441,7 +450,9 @@ impl Rsvp {
             };
             cx.resolve_sync(token, outcome);
         }
-        // A JGroups member that has never responded probably does not run RSVP.
+        // A JGroups member that has never responded probably does not run RSVP and would keep the
+        // id in use indefinitely. Stop waiting for it, and ignore its acknowledgement if one does
+        // arrive.
         let is_silent =
             |m: &mut Uuid| !capabilities::is_rgroups(*m) && !self.known_responders.contains(m);
         for member in sync.awaited.extract_if(.., is_silent) {

@@ -29,15 +29,17 @@ pub(super) struct Delivering {
     /// Messages ordered by members that are not the sequencer of the installed view, but may be
     /// that of a later one.
     early: BTreeMap<Uuid, Vec<Message>>,
-    /// The sequencer's stream from the first message of a member that joined in a view that this
-    /// member skipped. It waits for the view that contains that member.
+    /// Ordered messages that wait for the next view. Holding starts at the first message whose
+    /// author joined in a view that this member skipped, and includes all later messages to
+    /// preserve the order. They are delivered after the view that contains the author.
     awaiting_joiner_view: Vec<Message>,
     /// The sequencers that the installed view replaced.
     former: BTreeSet<Uuid>,
     /// Members of the view that were the sequencer of any earlier view and are not now.
     past_sequencers: BTreeSet<Uuid>,
-    /// Members that a merge brought back, until their first new message. The messages that they
-    /// forward again before it may already have been delivered in this partition.
+    /// Members that a merge brought back and from which no new message has been delivered since.
+    /// Until then, the messages that they forward again may be ones that this partition has already
+    /// delivered.
     reunited: BTreeSet<Uuid>,
     /// Removed members whose discarded messages were reported in this view.
     reported: BTreeSet<Uuid>,
@@ -54,7 +56,8 @@ struct Accounts {
 /// Maximum number of messages held for a view. It can only be exceeded without flow control.
 const MAX_EARLY: usize = 65_536;
 
-/// Maximum number of sequencer changes by which consumption may lag.
+/// Maximum number of sequencer accounts remembered. A message that the application consumes after
+/// more sequencer changes than this returns no credit.
 const MAX_ACCOUNTS: usize = 64;
 
 impl Accounts {
@@ -188,12 +191,13 @@ impl Delivering {
 
     /// Drops held messages that have been delivered through another sequencer.
     ///
-    /// The messages of a sequencer that a merge replaced may arrive in the merged view and appear
-    /// to be early. Their authors have forwarded them again; once those are delivered, the held
-    /// ones must return their credit.
+    /// The last multicasts of a sequencer that a merge replaced may arrive in the merged view. They
+    /// are held, because they look like messages of a future sequencer. Their authors forward them
+    /// again to the new sequencer, and once those are delivered, the held duplicates are dropped so
+    /// that their credit is returned.
     ///
-    /// An author that has left forwards nothing again. Its messages are kept in case they are early
-    /// after all, but their credit is returned.
+    /// An author that has left forwards nothing again. Its held messages are kept, in case they do
+    /// belong to a later view, but their credit is returned now.
     pub(super) fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
         let seen = &self.seen;
         self.early.retain(|src, messages| {
@@ -266,8 +270,8 @@ impl Sequencer {
             return;
         }
         let is_sequencer = self.sequencer() == Some(src);
-        // A JGroups member may have ordered these before it installed this view; other members
-        // deliver them.
+        // A JGroups sequencer that this view replaced may have ordered these messages before it
+        // installed the view. Other members deliver such messages, so this member does too.
         let late = !capabilities::is_rgroups(src) && self.delivering.former.contains(&src);
         #[cfg(feature = "mutants")]
         let late = late || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
@@ -285,9 +289,9 @@ impl Sequencer {
         self.pump_after_emissions(cx);
     }
 
-    /// Passes up the view that follows `before`, and delivers the messages that waited for its
-    /// joining members. Held messages of removed members cannot follow the view, which is reported
-    /// as `FlushIncomplete`.
+    /// Passes up the view that follows `before`, and then delivers the messages that waited for its
+    /// joining members. Held messages of members that the view removes can no longer be delivered;
+    /// the application is notified of that with `FlushIncomplete`.
     pub(super) fn deliver_view(
         &mut self,
         before: Option<&View>,
@@ -321,7 +325,8 @@ impl Sequencer {
         let next = view.coordinator();
         let early = core::mem::take(&mut self.delivering.early);
         for (src, mut messages) in early {
-            // Messages ordered for another partition were delivered there before this view.
+            // Skip the messages that `src` ordered for another partition before the merge. They
+            // belong to that partition's view, not to this one.
             if let Some(last) = cx.ask_below(|reply| Query::MergeBoundary(src, reply)) {
                 let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
                 for m in messages.extract_if(.., before) {
@@ -404,7 +409,9 @@ impl Sequencer {
         if !self.accept(sender, seqno, flush_ack, is_partial(&m), cx) {
             if let Some(ordered) = ordered {
                 self.report_if_tail(sender, ordered, cx);
-                // Any other rejected message has been delivered before.
+                // Report the seqno as skipped only if the message is never delivered here: it
+                // disabled loopback, or its author has left. Any other rejected message is a
+                // duplicate of a delivered one.
                 if unwanted || !cx.is_member(sender) {
                     cx.raise(Dir::Up, Event::skipped(src, ordered.number));
                 }

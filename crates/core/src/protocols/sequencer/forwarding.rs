@@ -25,14 +25,16 @@ pub(super) struct OwnMessages {
     /// it.
     last: i64,
     messages: VecDeque<OwnMessage>,
-    /// The fragments that have come back of a message whose last fragment has not.
+    /// The fragments of a large message that have already come back while its last fragment has
+    /// not. They are kept so that the whole message can be resent to a new sequencer.
     head: Vec<OwnMessage>,
     /// The number of messages at the front of `messages` that have been sent.
     sent_count: usize,
     /// Payload bytes of the unsent messages.
     waiting_bytes: u64,
     pace: Pace,
-    /// The view number with which the next forward announces a restart, if it has to.
+    /// If set, the next forward carries this view number, to notify the sequencer that this member
+    /// restarts its forwarding and that its earlier forwards are void.
     announced: Option<i64>,
 }
 
@@ -209,7 +211,8 @@ impl OwnMessages {
                 self.pace = Pace::Free;
             }
         }
-        // Earlier messages were sent before it, and a sequencer preserves their order.
+        // A sequencer preserves the order of a member's forwards, so earlier messages that have not
+        // come back by now never will. Remove them.
         while let Some(first) = self.messages.front()
             && first.seqno < seqno
             && (self.sent_count > 0 || first.repeated)
@@ -298,7 +301,8 @@ impl Sequencer {
         if self.refused.discard_if_refused(msg, cx) {
             return;
         }
-        // A sequencer that can never have enough credit for the message could not report that.
+        // Refuse here a message that is larger than the sequencer's maximum credit. The sequencer
+        // could never multicast it, and has no way to report that to the sender.
         let limit = self.max_cost.saturating_sub(size::WRAPPING);
         let size =
             size::bulk(msg) + if msg.headers.is_empty() { 0 } else { msg.headers.encoded_len() };
@@ -419,7 +423,7 @@ impl Sequencer {
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let waits = |s: &OwnMessage| s.token.as_ref().and_then(SendToken::op) == Some(op);
         let Some(at) = self.own.messages.iter().position(waits) else { return };
-        // Flow control withdraws the message that is queued there.
+        // If the message is the one that is queued in flow control, that layer withdraws it.
         let in_flow_control =
             self.in_flow_control.as_ref().is_some_and(|l| matches!(l.origin, Origin::OwnMessages));
         if in_flow_control && at == self.own.sent_count {

@@ -2,14 +2,16 @@
 //!
 //! Members forward their multicasts to the first member of the view, the sequencer, which
 //! multicasts them. Its stream defines the order. Every member unwraps that stream and delivers
-//! each message under its author. A member keeps a forwarded message until it comes back. When the
-//! sequencer changes, the remaining messages are forwarded to the next one, in order and before any
-//! new message, and receivers detect duplicates by the authors' own seqnos (`seen`).
+//! each message as a message of its author (the original sender). A member keeps a forwarded
+//! message until it comes back in that stream. When the sequencer changes, the remaining messages
+//! are forwarded to the next one, in order and before any new message, and receivers detect
+//! duplicates by the authors' own seqnos (`seen`).
 //!
 //! A lower layer ensures that the surviving members deliver the same part of a departed sequencer's
-//! stream (tail repair). This layer keeps the streams of two sequencers apart: messages that a
-//! member orders (`delivering`) or is forwarded (`ordering`) wait until the view in which it is the
-//! sequencer is installed.
+//! stream (tail repair). This layer keeps the streams of two sequencers apart. A member holds the
+//! multicasts of the next sequencer until it has installed the view that makes their sender the
+//! sequencer (`delivering`). Likewise, the next sequencer holds the messages forwarded to it until
+//! it has installed that view (`ordering`).
 //!
 //! Flow control works end to end: a forwarded message counts as consumed once the sequencer has
 //! multicast it, and the sequencer sends only as much as its slowest receiver has granted. At most
@@ -118,7 +120,8 @@ enum Origin {
     OwnMessages,
     /// Another member's message, which counts as consumed once it is sent.
     Forwarded(Forwarded),
-    /// A message of this member that has come back in the meantime.
+    /// A message of this member that has meanwhile come back in the ordered stream, so nothing
+    /// remains to be done when flow control admits or refuses it.
     Nothing,
 }
 
@@ -188,10 +191,12 @@ impl Sequencer {
         self.notify_writable(cx);
     }
 
-    /// Like [`Sequencer::pump`], but after everything that this step has emitted was processed.
+    /// Schedules [`Sequencer::pump`] for after the stack has processed the events and messages that
+    /// the current handler has emitted.
     ///
-    /// A view or a delivery can make the layers above send. That message would overtake the ones that
-    /// this step has already taken from the queue, and receivers would discard those as duplicates.
+    /// An emitted view or delivery can make the layers above send a new message. If queued messages
+    /// were sent right away, the new one could overtake them, and receivers would then discard them
+    /// as duplicates because of their lower seqnos.
     fn pump_after_emissions(&mut self, cx: &mut Cx<'_>) {
         if self.own.waiting() == 0 && self.ordering.waiting() == 0 {
             return self.notify_writable(cx);
@@ -253,7 +258,9 @@ impl Sequencer {
             self.max_cost = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
         }
         self.uniform.leave_view(view, cx);
-        // Without tail repair, a returning sequencer must distinguish new forwards from late ones.
+        // A former sequencer that becomes the sequencer again may still receive forwards meant for
+        // its earlier term. Without tail repair it cannot tell them from new ones, so this member
+        // announces below that it restarts its forwarding.
         let returns =
             self.delivering.is_departed_sequencer(next) && !capabilities::repairs_tails(local);
         if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
@@ -264,7 +271,9 @@ impl Sequencer {
         self.ordering.forget_leavers(view, cx);
         self.ordering.reunite(view, cx);
         self.deliver_view(before.as_deref(), view, cx);
-        // A sequencer that a merge reunites with this member has missed the forwards in between.
+        // Forwarding restarts if the sequencer has changed. It also restarts if a merge reunites
+        // this member with the same sequencer, which has missed the forwards sent during the
+        // partition.
         if former != Some(next) || view.reunites(local, next) {
             if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
                 self.in_flow_control.take()
@@ -448,7 +457,8 @@ impl Protocol for Sequencer {
             (Origin::OwnMessages, Ok(())) => self.own.admitted(cx),
             // The sequencer is gone, so the message goes to the next one.
             (Origin::OwnMessages, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
-            // A view change returned the message. It goes first in the new view.
+            // Flow control refused the queued message because the view changed. It is the first to
+            // be sent in the new view.
             (Origin::OwnMessages, Err(SendRefusal::WouldBlock { .. })) => {
                 self.ordering.requeue_own()
             }

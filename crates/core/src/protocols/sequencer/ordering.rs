@@ -14,8 +14,9 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
-/// Maximum number of forwards held for a view. 4 MB of credit cover 110,000 of the smallest
-/// messages that are forwarded together.
+/// Maximum number of forwards held until this member becomes the sequencer. Flow control normally
+/// keeps the number far lower: a sender's 4 MB of credit allow about 110,000 of the smallest
+/// messages.
 const MAX_HELD: usize = 1 << 20;
 
 /// The payload bytes after which a run (consecutive multicasts processed as a unit) ends and the
@@ -30,8 +31,10 @@ pub(super) struct Ordering {
     is_sequencer: bool,
     /// At other members: the forwards that arrived before their view.
     held: VecDeque<Forwarded>,
-    /// The members that the merged view `since` reunited with the sequencer. Their earlier forwards
-    /// are dropped, because they forward them again after the ones that were lost.
+    /// The members that the merged view numbered `since` reunited with this sequencer, and that
+    /// have not yet announced a restart of their forwarding. Their forwards are dropped until then:
+    /// earlier ones may have been lost in the partition, and the restart resends all of them in
+    /// order.
     awaiting_restart: BTreeSet<Uuid>,
     since: i64,
     /// Members that forwarded to this member before it was replaced as the sequencer, until they
@@ -296,13 +299,14 @@ impl Sequencer {
         }
     }
 
-    /// Drops the held forwards that were delivered through another sequencer in the meantime, if
-    /// their sender takes part in the agreement on the last multicasts of departed members, and so
-    /// has delivered them too.
+    /// Drops the held forwards whose messages were delivered through another sequencer in the
+    /// meantime, provided that their sender supports tail repair (the agreement on the last
+    /// multicasts of departed members). Such a sender has delivered the message too, and no longer
+    /// waits for it.
     ///
-    /// Any other sender may still need the message to be ordered again, so it is kept, unless it
-    /// was meant for an earlier term. Its credit is returned anyway, because the view may never
-    /// come.
+    /// Any other sender may still need the message to be ordered again, so its forward is kept,
+    /// unless it was meant for an earlier term of this member as the sequencer. The credit is
+    /// returned in every case, because this member may never become the sequencer.
     pub(super) fn drop_held_and_delivered(&mut self, cx: &mut Cx<'_>) {
         let seen = self.delivering.seen();
         self.ordering.held.retain_mut(|f| {
@@ -336,7 +340,8 @@ impl Sequencer {
             let Some(slot) = self.ordering.queue.pop_front() else { break };
             match slot {
                 Slot::OwnMessages => {
-                    // A withdrawn message leaves its slot in the queue.
+                    // A withdrawn message leaves its slot in the queue, so there may be no message
+                    // for this slot.
                     let Some(m) = self.own.broadcast_next() else { continue };
                     self.counters.broadcast += 1;
                     if !budget.admits(m.length(), cx) {

@@ -32,7 +32,7 @@ impl Sequencer {
         if self.view.is_none() {
             return RunFlow::Split;
         }
-        // A run contains no fragments.
+        // A run contains no fragments, so no more fragments of a refused message can follow.
         self.refused = FragmentRefusal::default();
         for payload in run.payloads.drain(..) {
             self.queue(Message { serial: run.serial, ..message_of(payload, false).into() }, cx);

@@ -1,9 +1,9 @@
-//! Voids messages that a sequencer ordered during a view change. They are sent after the new view,
-//! which may have another sequencer.
+//! Marks as void the messages that a sequencer ordered during a view change. The layers below hold
+//! such messages until the new view is installed, and that view may have another sequencer.
 //!
-//! They have been charged, so they are still sent and their receivers return the credit. They are
-//! marked as void, because a member that is still in the previous view would otherwise deliver
-//! them. Their authors forward them to the next sequencer.
+//! Flow control has already charged these messages, so they are still sent, and their receivers
+//! discard them and return the credit. Without the mark, a member that is still in the previous
+//! view would deliver them. Their authors forward them to the next sequencer.
 
 use super::Sequencer;
 use super::delivering::origin;
@@ -38,8 +38,9 @@ pub(super) fn is_void(m: &wire::Message) -> bool {
 }
 
 /// Multicasts a void message that ends the term of this member, which `view` has replaced as the
-/// sequencer. Members that installed `view` first hold its last messages, because they cannot
-/// distinguish them from early messages of a later term.
+/// sequencer. Members that installed `view` before this member's last ordered messages arrived are
+/// holding those, because they look like early messages of a later term. The announcement lets them
+/// discard those messages.
 pub(super) fn announce_end_of_term(view: &View, cx: &mut Cx<'_>) {
     if view.members.iter().all(|m| capabilities::is_rgroups(*m)) {
         cx.send_down(end_of_term(view_number(view)));

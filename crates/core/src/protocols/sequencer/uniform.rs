@@ -32,13 +32,15 @@ type Position = (u64, i64);
 pub(super) struct Uniform {
     enabled: bool,
     held: VecDeque<Held>,
-    /// The positions reported by members and, below, those announced by sequencers. Either may
-    /// arrive before its view.
+    /// The latest position that each member has reported. `of_sequencers` likewise holds the latest
+    /// minimum that each sequencer has announced. Both may refer to a view that is not installed
+    /// yet.
     of_members: BTreeMap<Uuid, Position>,
     of_sequencers: BTreeMap<Uuid, Position>,
     in_view: InView,
-    /// Each member's last multicast that bypassed total order. It outlasts the view, because such a
-    /// message of the next sequencer can be delivered before the view in which it orders.
+    /// The seqno of each member's last multicast that bypassed total order. It is kept across
+    /// views, because such a message from the next sequencer can be delivered before the view in
+    /// which that member becomes the sequencer.
     passed: BTreeMap<Uuid, i64>,
 }
 
@@ -174,8 +176,9 @@ impl Uniform {
         if sequencer == cx.local() {
             let others = view.members[1..].iter().map(|m| position(&self.of_members, *m, view));
             let enabled = self.enabled || others.clone().any(|n| n.is_some());
-            // The sequencer's announcements are in its stream too, and must not trigger another
-            // one.
+            // The sequencer updates its own position only after new ordered messages. Its
+            // announcements also advance its stream, so otherwise each announcement would trigger
+            // another one.
             if !core::mem::replace(&mut self.in_view.acknowledged, true) {
                 self.of_members.insert(sequencer, (number, here));
             }
@@ -238,8 +241,8 @@ fn position(known: &BTreeMap<Uuid, Position>, of: Uuid, view: &View) -> Option<i
     known.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
 }
 
-/// Builds a position report. It is control traffic, because the messages that wait for it may hold
-/// all credit and fill every window.
+/// Builds a position report. It is sent as control traffic, which bypasses flow control, because
+/// the held messages may have used up all credit and cannot be released without the report.
 fn message(to: Option<Uuid>, (view, seqno): Position) -> wire::Message {
     let mut m = wire::Message::multicast(Body::bytes(view.to_be_bytes().to_vec()));
     m.dest = to.map(Into::into);

@@ -1,9 +1,10 @@
 //! Tracks the age of each sender's oldest unstable multicast.
 //!
-//! Exact arrival times are recorded only for the first multicast after a stability or after this
-//! member's last report. An age is therefore never too low, and too high by at most the time
-//! between two reports. A multicast is *stable* once all members have reported its delivery, and a
-//! *stability* is the STABLE result that announces this.
+//! A multicast is *stable* once all members have reported its delivery to the coordinator, which
+//! announces this in a STABLE result. Arrival times are not stored per message, but only for the
+//! first multicast after such a result and the first one after this member's last report. Later
+//! multicasts are assumed to be as old as those. An age is therefore never too low, and too high by
+//! at most the time between two reports.
 
 use crate::stack::query::Unstable;
 use crate::{ReferenceDigest, Time, Uuid, View};

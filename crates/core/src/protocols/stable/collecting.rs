@@ -62,7 +62,8 @@ impl Stable {
                 cx.send_down(m);
             }
             Form::Reference => {
-                // Cache the payloads by base: reports use one of two vectors, or none.
+                // Encode the result once per base vector. There are at most three payloads, because
+                // a report is based on one of the two retained vectors or on none.
                 let mut payloads: Vec<(u64, Bytes)> = Vec::new();
                 let local = cx.local();
                 let others = view.members.iter().enumerate().filter(|(_, m)| **m != local);
@@ -89,8 +90,10 @@ impl Stable {
         self.counters.digest_bytes += m.length() as u64;
     }
 
-    /// Handles a repeated report, based on vector `base`. Either the member missed the last result,
-    /// or the round is waiting for a vote, possibly this member's.
+    /// Handles a second report from a member in the same round, based on vector `base`. A member
+    /// repeats its report if it gets no result. It may have missed the last result, which is then
+    /// resent. Or the round is still waiting for a vote, so this member casts its own if it has not
+    /// yet.
     fn handle_repeated_report(&mut self, view: &View, from: Uuid, base: u64, cx: &mut Cx<'_>) {
         if self.form == Form::Named || base != self.vectors.number() {
             self.resend_vector(view, from, base, cx);

@@ -62,7 +62,8 @@ crate::attributes! {
 
 /// Timer for periodic reports.
 const GOSSIP: TimerKey = TimerKey(1);
-/// Timer for repeating a report by volume.
+/// Timer for repeating a report by volume (a report triggered by `max_bytes` of multicasts or by a
+/// full send window).
 const REPEAT: TimerKey = TimerKey(2);
 /// Timer for a deferred report by volume.
 const VOLUME: TimerKey = TimerKey(3);
@@ -87,7 +88,9 @@ pub struct Stable {
     suspensions: Suspensions,
     /// Multicast payload bytes since the last stability or report by volume.
     bytes: u64,
-    /// Multicast payload bytes since the earliest report that the next stability can be based on.
+    /// Multicast payload bytes since this member's first report after the last result, or `None` if
+    /// it has not reported since. The next result may not cover these bytes, so they become the new
+    /// value of `bytes` when it arrives.
     since_vote: Option<u64>,
     /// The delay before the next repetition of the report by volume.
     pause: Duration,
@@ -165,8 +168,9 @@ impl Stable {
         self.suspensions.hold(now)
     }
 
-    /// Discards all votes. Votes from before a suspension may be older than the guarantees given
-    /// during it.
+    /// Starts a new round, discarding all votes. Called when a suspension ends: a result computed
+    /// from earlier votes could purge messages that the join, merge or state transfer was promised
+    /// would remain available.
     fn begin_round(&mut self) {
         if let (Some(round), Some(view)) = (&mut self.round, &self.view) {
             *round = Round::new(view.members.len());
@@ -279,7 +283,8 @@ impl Stable {
             cx.raise(Dir::Up, StabilityEvent::StableEverywhere(full.clone()));
         }
         cx.raise(Dir::Down, StabilityEvent::Stable(full));
-        // The timer fires after the windows have been purged.
+        // If another report is needed, send it from a timer, so that the layer below has purged its
+        // windows by then.
         if self.is_due() {
             cx.arm(VOLUME, cx.now);
         } else if self.window_full {
@@ -339,7 +344,9 @@ impl Stable {
                         self.apply_stability(&view, &digest, cx);
                         self.vectors.add(number, digest, false);
                     }
-                    // The next report will name the base that this member has.
+                    // The delta cannot be applied, so ignore it. This member's next report names
+                    // the vector that it does have, and the coordinator encodes the next result
+                    // against that one.
                     Err(DeltaError::UnknownBase) => self.counters.unknown_base += 1,
                     Err(DeltaError::Malformed) => self.malformed(from, cx),
                 }
@@ -397,8 +404,9 @@ pub(crate) fn stability_blockers(cx: &Cx<'_>) -> Vec<Uuid> {
     by.extend(gauge.held_back.iter().filter(|h| h.sender == local).map(|h| h.by));
     by.retain(|m| *m != local);
     if by.is_empty() {
-        // Only the coordinator knows the cause, so name the coordinator. That is this member if it
-        // is retaining messages for a view or a merge.
+        // No other member is known to be the cause, and only the coordinator sees all reports, so
+        // name the coordinator. This may be the local member, if it has suspended STABLE for a view
+        // change or a merge.
         by.extend(cx.group().members().first());
     }
     by.sort_unstable();
@@ -432,7 +440,8 @@ impl Protocol for Stable {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        // Other outgoing multicasts are counted on loopback (JGRP-2605).
+        // Count only multicasts that will not loop back. All others are counted in `up` when their
+        // loopback arrives (JGRP-2605).
         let counts = msg.hints.contains(Hints::DONT_LOOPBACK) && !msg.has(Flags::NO_RELIABILITY);
         if counts && self.count(memory_cost(msg)) {
             // Defer the report: the message has no sequence number yet and would not be included.
@@ -548,8 +557,9 @@ impl Protocol for Stable {
         out("stable_skipped_incomplete", c.incomplete);
         out("bytes", self.bytes);
         out("num_votes", self.round.as_ref().map_or(0, |r| r.voted() as u64));
-        // This counts only the tally of the current round. A vector refers to the view and contains
-        // no addresses.
+        // `retained_digests` counts only the tally of the current round. Stability vectors are
+        // reported separately, because they are not full digests: they identify members by rank in
+        // the view and store no addresses.
         out("retained_digests", u64::from(self.round.is_some()));
         out("retained_vectors", self.vectors.count());
         out("senders_held_back", self.held_back.len() as u64);

@@ -1,9 +1,10 @@
-//! Tracks the ordered messages that the application has applied, by each sender's own seqno
-//! (decision 049).
+//! Tracks which totally ordered messages the application has applied, by the seqno that the
+//! original sender gave each message (decision 049).
 //!
-//! A sender that was cut off forwards its undelivered messages again. They get new positions in the
-//! sequencer's stream, so a state's digest does not show that the state contains them. The sender's
-//! own seqnos do.
+//! A sender that lost contact with the sequencer forwards its undelivered messages again, and the
+//! sequencer multicasts them under new seqnos. The digest of a fetched state lists only the
+//! sequencer's seqnos, so it cannot show that the state already contains such a message. The
+//! original sender's seqno does not change, so it identifies the duplicate.
 
 use crate::types::capabilities;
 use crate::wire::SeqnoPair;

@@ -1,8 +1,9 @@
 //! Decides when a provider can take a cut (the seqnos that the state includes), and computes its
 //! digest.
 //!
-//! A digest has one seqno per sender. A cut is therefore exact only if one seqno describes the
-//! messages delivered from each sender, and the requester can receive every later message.
+//! A digest has one seqno per sender, and means that the state contains that sender's messages up
+//! to this seqno and no others. The provider therefore postpones a cut while this would be untrue,
+//! or while the requester would be unable to receive a message that follows the cut.
 
 use super::dialect::{Dialect, ParsedHeader};
 use super::held::Contained;
@@ -17,9 +18,9 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// The number of recent former members that a digest lists even if the request does not. They may
-/// have joined and left while the request was in flight. The number is small because the digest is
-/// a header and must fit into one packet.
+/// The number of most recently departed members that the cut's digest lists even if the requester's
+/// digest does not. They may have joined and left while the request was in flight. The number is
+/// small because the digest is a header and must fit into one packet.
 const RECENT_FORMER: usize = 4;
 
 /// Describes which messages a state contains.
@@ -76,7 +77,8 @@ fn extension(digest: wire::Digest) -> Header {
     Header::StateTransfer(Box::new(header))
 }
 
-/// Partially received fragmented multicasts, identified by stream and first seqno.
+/// Fragmented multicasts of which only some fragments have arrived. Each is identified by the
+/// member that assigned its seqnos, and the seqno of its first fragment.
 #[derive(Debug, Default)]
 pub(super) struct PartialMessages(BTreeSet<(Uuid, i64)>);
 
@@ -130,12 +132,14 @@ pub(super) enum Obstacle {
     /// The requester may have joined in the middle of a fragmented message of this sender. It could
     /// never reassemble the message, so a state without it would lose it.
     Torn(Uuid),
-    /// The state contains a message that no digest can express, so the requester would receive it
-    /// twice.
+    /// An OOB message was delivered ahead of earlier messages of its sender. The state contains it,
+    /// but the digest cannot show that, so the requester would receive it a second time.
     Ahead,
-    /// The digest covers messages that the application receives only after the next view.
+    /// The digest counts multicasts as delivered that a lower layer holds until the next view. The
+    /// state would lack them, although its digest includes them.
     HeldForView,
-    /// A condition that delays the cut until the timeout, but does not cause a refusal.
+    /// A condition under which it is better to wait. If it still holds at the timeout, the cut is
+    /// taken anyway, whereas the other obstacles cause the request to be refused.
     Transient,
 }
 
@@ -164,33 +168,40 @@ impl History {
             return Some(Obstacle::HeldForView);
         }
         if !capabilities::is_rgroups(requester) {
-            // A JGroups requester does not report its digest, and it drops the first fragments of a
-            // message that the cut divides.
+            // A JGroups requester does not report its digest, so the exact checks below are
+            // impossible. It also drops the first fragments of a message that the cut divides.
+            // Prefer a moment at which no message is incomplete or delivered out of order.
             return (self.ahead || !self.incomplete.is_empty()).then_some(Obstacle::Transient);
         }
         let passed =
             |(m, begins): &&(Uuid, i64)| wanted.get(*m).is_some_and(|w| *begins <= w.delivered);
-        // Waiting for a message that the requester can reassemble itself could deadlock: the
-        // multicasts that it holds until it has the state keep the sender from sending the rest.
+        // Wait only for incomplete messages whose start the requester has passed without keeping
+        // the first fragments. Waiting for one that the requester can reassemble itself could
+        // deadlock: the requester returns no credit for multicasts until it has the state, so the
+        // sender may be unable to send the remaining fragments.
         if let Some((of, _)) = self.incomplete.difference(&partial.0).find(passed) {
             return Some(Obstacle::Torn(*of));
         }
         if self.ahead {
             return Some(Obstacle::Ahead);
         }
-        // Transient only: the requester detects a stale state and repeats its request.
+        // Wait if this member has delivered less than the requester. This is no reason for a
+        // refusal, because the requester detects a state that is too old and repeats its request.
         let known = contained.added_to(self.delivered.clone());
         let mut of_members = wanted.iter().filter(|(m, _)| cx.is_member(*m));
         let behind = of_members.any(|(m, w)| known.get(m).map_or(0, |p| p.delivered) < w.delivered);
-        // The seqnos of a former sequencer do not show at which point the requester joined.
+        // Also wait if an incomplete message has the seqnos of a departed member, such as a former
+        // sequencer. Those seqnos do not show whether the requester joined before or after the
+        // first fragment.
         let unplaced = self.incomplete.iter().any(|(m, _)| !cx.is_member(*m));
         (behind || unplaced).then_some(Obstacle::Transient)
     }
 
     /// Returns the digest of the cut.
     ///
-    /// An rgroups requester may hold messages of members that have already left here, so its digest
-    /// also lists former members. A JGroups requester would create windows for them.
+    /// An rgroups requester may hold messages of members that have already left the provider's
+    /// view, so its digest also lists former members. They are omitted for a JGroups requester,
+    /// which would create receive windows for them.
     pub(super) fn digest_for(&self, requester: Uuid, wanted: &Digest) -> Digest {
         let mut digest = self.delivered.clone();
         let departed = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());

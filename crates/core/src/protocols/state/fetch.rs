@@ -162,7 +162,8 @@ impl StateTransfer {
 
     /// Starts the operation. From now on, multicasts and views are held until it ends.
     fn start(&mut self, operation: FetchState, cx: &mut Cx<'_>) {
-        // A streamed transfer may take longer, as long as it makes progress.
+        // BARRIER.max_close_time limits the total duration only if the state is sent in one
+        // message. A streamed transfer may take longer, as long as it makes progress.
         let max_close_time = match self.settings.dialect {
             Dialect::Whole => self.max_close_time(cx),
             Dialect::Streamed | Dialect::Socket => Duration::ZERO,
@@ -186,8 +187,9 @@ impl StateTransfer {
         cx.arm(FETCH, cx.now);
     }
 
-    /// Returns the digest, raised to cover messages that overtook others. They are not delivered
-    /// again, so the state must contain them.
+    /// Returns this member's digest, with each seqno raised to cover messages that were delivered
+    /// out of order, ahead of earlier ones. Such messages are not delivered again, so an acceptable
+    /// state must contain them.
     fn highest_delivered(&self, cx: &Cx<'_>) -> Digest {
         let raise = |(m, pair): (Uuid, SeqnoPair)| {
             let delivered = pair.delivered.max(self.contained.contents.highest(m));
@@ -222,7 +224,8 @@ impl StateTransfer {
         self.attempts += 1;
         self.counters.requests_sent += 1;
         cx.trace(|| Trace::State { what: "asked", with: provider });
-        // The application has no messages of members that joined after the operation started.
+        // Add the senders of held messages that joined after the operation started. They get seqno
+        // 0, because the application has received none of their messages.
         for m in a.held.highest().into_keys() {
             a.initial_digest.set(m, a.initial_digest.get(m).unwrap_or_default());
         }
@@ -275,7 +278,8 @@ impl StateTransfer {
         let expected = match (&self.fetch, self.settings.dialect) {
             (Fetch::Idle | Fetch::Waiting(_), _) => false,
             (Fetch::Fetching(a), Dialect::Whole) => a.asked(src),
-            // The chunks of an earlier provider would be mixed with those of the current one.
+            // Accept a streamed response only from the current provider. Otherwise the chunks of an
+            // earlier provider would be mixed with those of the current one.
             (Fetch::Fetching(a), Dialect::Streamed | Dialect::Socket) => {
                 matches!(a.step, Step::Asked { provider, .. } if provider == src)
             }
@@ -312,8 +316,10 @@ impl StateTransfer {
         self.counters.states_received += 1;
         cx.trace(|| Trace::State { what: "received", with: src });
         let contains = contents.clone().unwrap_or_else(|| {
-            // A JGroups provider omits members that have left from its digest. Its state contains
-            // all messages received from them.
+            // The provider sent no exact contents, so derive them from the digest. A JGroups
+            // provider omits members that have left from its digest, although its state contains
+            // the messages that it received from them. Treat all held messages of such members as
+            // contained.
             let unlisted = |m: Uuid| a.initial_digest.get(m).is_some() && digest.get(m).is_none();
             let left =
                 a.held.highest().into_iter().filter(|(m, _)| unlisted(*m) && !cx.is_member(*m));
@@ -321,8 +327,10 @@ impl StateTransfer {
         });
         self.contained.set(contains.clone());
         self.contained.applied = Applied::of(applied);
-        // A provider from another subgroup may not know this subgroup's sequencer, so it cannot
-        // list the gap. A later message of the same author must not hide that gap.
+        // If the provider was in another partition before a merge, its state lacks the ordered
+        // messages that arrived here before that merge. It may not know this partition's sequencer,
+        // and so cannot list them as a gap. Record the gap here, so that a later message of the
+        // same author does not make them appear to be contained in the state.
         for (sequencer, n) in a.held.ordered_before(|view| view.reunites(cx.local(), src)) {
             self.contained.skip(sequencer, n - 1, n);
         }
@@ -347,8 +355,10 @@ impl StateTransfer {
         cx.arm(FETCH, until.min(a.until));
     }
 
-    /// Handles a notice that the provider waits for the rest of a fragmented message, which may
-    /// need the credit of the held multicasts. Half of `max_held_bytes` is reserved for messages
+    /// Handles the provider's notice that it cannot take its cut until the rest of a fragmented
+    /// message arrives. The sender of that message may be waiting for the credit of the multicasts
+    /// held here, so this returns their credit early. Those multicasts then count towards
+    /// `max_held_bytes`. They may use only half of it; the other half is reserved for messages
     /// without flow control.
     pub(super) fn cut_delayed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         let Fetch::Fetching(a) = &mut self.fetch else { return };
@@ -362,7 +372,8 @@ impl StateTransfer {
     /// Handles STATE_EX.
     pub(super) fn on_refusal(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         self.provider_failed(src, failure_reason(m), cx);
-        // STATE_EX ends the provider's transfer, so no further terminator follows.
+        // STATE_EX is the provider's last message of this transfer, so there is no later STATE_EOF
+        // or STATE_EX to ignore.
         self.aborted_providers.remove(&src);
     }
 
@@ -394,8 +405,8 @@ impl StateTransfer {
             Fetch::Fetching(a) => {
                 a.held.view(Arc::clone(view));
                 cx.trace(|| Trace::ViewHeld(Arc::clone(view)));
-                // A provider that returns in a merge had excluded this member and discarded the
-                // request.
+                // The provider is lost if it left the view, and also if this view merges it back
+                // in: it had then excluded this member and discarded the request.
                 let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
                 let provider_lost = a.step.provider().is_some_and(lost);
                 // The provider is no longer needed once it has sent the whole state.
@@ -490,8 +501,10 @@ impl StateTransfer {
         }
     }
 
-    /// Reports a duplicate whose first delivery was undone by a state that lacks it. The provider
-    /// delivers it now, so the two members diverge.
+    /// Handles a message that the sequencer ordered a second time, and that SEQUENCER dropped here
+    /// as a duplicate. If a fetched state that lacks the message has replaced the application's
+    /// state since the first delivery, the message is reported as missing: the provider delivers it
+    /// now and this member does not, so the two diverge.
     pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
         if let Fetch::Fetching(a) = &mut self.fetch {
             a.held.ordered_again(author, seqno);

@@ -49,8 +49,10 @@ impl Held {
         }
     }
 
-    /// Detaches and returns the credit of held messages, as long as the bytes without flow control
-    /// stay within `limit`. The messages are still acknowledged only when they are consumed.
+    /// Removes the flow-control credit from held messages and returns it, so that their senders can
+    /// continue. Flow control no longer bounds those messages, so they are added to `exempt`, which
+    /// is kept within `limit` bytes. Synchronous sends among them are still acknowledged only when
+    /// they are consumed.
     pub(super) fn take_credit(&mut self, limit: u64) -> Vec<Consumed> {
         let mut credit = Vec::new();
         for item in &mut self.items {
@@ -95,8 +97,8 @@ impl Held {
         highest
     }
 
-    /// Returns the stream positions of the ordered messages that arrived before the last view that
-    /// `is_merge` accepts.
+    /// Returns the sequencer and its seqno for each held ordered message that arrived before the
+    /// last held view for which `is_merge` returns `true`.
     pub(super) fn ordered_before(&self, is_merge: impl Fn(&View) -> bool) -> Vec<(Uuid, i64)> {
         let merge = self.items.iter().rposition(|i| matches!(i, Item::View(v) if is_merge(v)));
         let batches = self.items.iter().take(merge.unwrap_or(0)).filter_map(|item| match item {
@@ -128,7 +130,8 @@ pub(super) struct Contained {
     /// iteration).
     passed: Vec<Uuid>,
     pub(super) applied: Applied,
-    /// The application's current contents: its last state and the messages delivered since.
+    /// The multicasts that the application's state currently contains: those of the last fetched
+    /// state, and those delivered since.
     pub(super) contents: Contents,
 }
 
@@ -149,8 +152,9 @@ impl Contained {
         self.contents.replace(state);
     }
 
-    /// Records a gap; see [`StateEvent::Skipped`](crate::StateEvent::Skipped). The last state may
-    /// contain some of the skipped messages.
+    /// Records that the multicasts of `of` above `after`, up to and including `last`, are not
+    /// passed to the application; see [`StateEvent::Skipped`](crate::StateEvent::Skipped). Those
+    /// that the last fetched state contains are not recorded as missing.
     pub(super) fn skip(&mut self, of: Uuid, after: i64, last: i64) {
         let in_state = self.upto.get(&of).copied().unwrap_or(0);
         self.contents.skip(of, after.max(in_state), last);
@@ -232,11 +236,13 @@ impl Contained {
         Inclusion::Later
     }
 
-    /// Stops tracking senders that have advanced beyond the state.
+    /// Stops filtering the messages of senders from which a regular message beyond the state has
+    /// arrived.
     ///
-    /// Regular messages arrive in order, so no contained message follows one that is not contained.
-    /// The exception is an OOB message of the same turn that filled the gap before it, which is why
-    /// this waits for the end of the turn.
+    /// Regular messages arrive in order, so all later messages of such a sender are beyond the
+    /// state too. The exception is an earlier OOB message that filled the gap before the regular
+    /// one: it can reach this layer after the regular one, within the same turn. Filtering
+    /// therefore continues until the end of the turn.
     pub(super) fn end_turn(&mut self) {
         for src in self.passed.drain(..) {
             self.upto.remove(&src);

@@ -97,7 +97,9 @@ impl Incoming {
             return false;
         }
         let idle = self.arrived == self.taken;
-        // A JGroups provider is limited by flow control, whose credit is not visible here.
+        // An rgroups provider can also send while part of its window is unused. A JGroups provider
+        // is limited by flow control, whose credit is not visible here, so it counts as the cause
+        // of a delay only once the application has consumed everything that arrived.
         idle || capabilities::is_rgroups(self.provider) && self.arrived < self.granted
     }
 

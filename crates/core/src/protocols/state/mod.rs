@@ -313,8 +313,9 @@ fn own_digest(cx: &Cx<'_>) -> Digest {
     let Some(mut digest) = cx.ask_below(|reply| Query::Digest(reply)) else {
         return Digest::default();
     };
-    // In uniform order, the sequencer's latest multicasts may be held between the receive windows
-    // and this layer.
+    // With `SEQUENCER.uniform`, SEQUENCER holds multicasts back until all members have them,
+    // although the receive window already counts them as delivered. For the sequencer, which is the
+    // first member, use the seqno up to which they were actually passed up.
     if let Some(&of) = cx.group().members().first()
         && let Some(pair) = digest.get(of)
         && let Some(delivered) =

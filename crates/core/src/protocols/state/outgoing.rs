@@ -55,8 +55,10 @@ pub(super) struct Outgoing {
 /// The mechanism that limits how much of the state is in flight.
 #[derive(Debug)]
 enum SendLimit {
-    /// The window of an rgroups requester: its attempt and the byte offset up to which to send.
-    /// While `upto` is 0, no update has arrived and `attempt` is the last one seen earlier.
+    /// The window of an rgroups requester: the id of its fetch attempt, and the byte offset up to
+    /// which the state may be sent. While `upto` is 0, no window update has arrived for this
+    /// stream, and `attempt` is the id of the requester's previous attempt, so that late updates of
+    /// that attempt can be ignored.
     Window { attempt: u64, upto: u64 },
     /// Flow control, with the number of chunks that it has not admitted yet.
     Credit { unadmitted: u64 },
@@ -75,7 +77,8 @@ impl Outgoing {
     /// Returns whether progress depends on the requester.
     fn awaits_requester(&self) -> bool {
         match self.limit {
-            // The requester repeats its window updates, so it is never legitimately silent.
+            // A working requester repeats its window updates even while its application reads
+            // nothing, so its silence always counts towards the idle timeout.
             SendLimit::Window { .. } => true,
             SendLimit::Credit { unadmitted } => unadmitted > 0,
         }
@@ -234,8 +237,8 @@ impl StateTransfer {
         match (how, &mut out.limit) {
             (Ok(()), SendLimit::Credit { unadmitted }) => {
                 *unadmitted = unadmitted.saturating_sub(1);
-                // Deferred to preserve order: other chunks of the same burst may not have been sent
-                // yet.
+                // Send further chunks from a timer, not from here. Chunks that were queued earlier
+                // may not have travelled down the stack yet, and new ones would overtake them.
                 cx.arm(super::RESUME_STREAMS, cx.now);
             }
             (Ok(()), SendLimit::Window { .. }) => {}
@@ -294,7 +297,8 @@ impl StateTransfer {
         }
     }
 
-    /// Aborts streams whose requester has been silent for too long. A live requester retries.
+    /// Aborts streams whose requester has been silent for too long. The requester is sent a
+    /// refusal, so that it can try another provider if it is still alive.
     pub(super) fn watch_streams(&mut self, cx: &mut Cx<'_>) {
         let idle_timeout = self.max_close_time(cx);
         if self.settings.dialect != Dialect::Streamed || idle_timeout.is_zero() {
@@ -318,8 +322,8 @@ impl StateTransfer {
     }
 }
 
-/// Marks `m` as control traffic if `to` is an rgroups member. `STATE.window` bounds such a
-/// transfer.
+/// Marks `m` as control traffic, which is exempt from flow control, if `to` is an rgroups member.
+/// For a streamed state, the requester's window (`STATE.window`) limits the data in flight instead.
 pub(super) fn exempt(m: &mut wire::Message, to: Uuid) {
     if capabilities::is_rgroups(to) {
         m.mark_control();

@@ -62,7 +62,9 @@ impl StateTransfer {
                 self.counters.bytes_received += bytes.len() as u64;
                 cx.notify_app(AppEvent::StatePart { op: a.operation.op, bytes });
             }
-            // The remainder of an earlier response, which precedes the awaited one.
+            // This chunk belongs to the provider's response to an earlier request. Discard it
+            // without telling the provider to stop, because the response to the current request
+            // follows.
             Step::Asked { provider, .. } if *provider == src => cx.mark_consumed(owed),
             Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => {
                 cx.mark_consumed(owed);

@@ -37,8 +37,10 @@ const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
 /// How long STABLE remains suspended after the state was sent, to cover its transit.
 const STABLE_SUSPENSION_AFTER_SEND: Duration = Duration::from_secs(1);
 
-/// A state in one message is control traffic up to this size, the default of `STATE.window`. Data
-/// queued ahead of it may not be consumed until the requester has the state (decision 064).
+/// The maximum size, in bytes, up to which a state that is sent in one message is exempt from flow
+/// control. It equals the default of `STATE.window`. Without the exemption the transfer could
+/// deadlock: the state would wait for the credit of earlier messages, which the requester may not
+/// consume until it has the state (decision 064).
 const MAX_EXEMPT: usize = 2_000_000;
 
 /// While a cut waits for a fragmented message, the requester is notified after this delay, and then

@@ -33,7 +33,7 @@ pub(super) struct ClosedFrame {
     pub(super) target: Target,
     pub(super) dest: Option<Address>,
     pub(super) content: Content,
-    /// Encoded length as a list, in bytes.
+    /// Encoded length of the frame in the message list format, in bytes.
     pub(super) size: usize,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct Bundler {
 struct OpenFrame {
     dest: Option<Address>,
     content: Content,
-    /// Encoded length as a list, in bytes.
+    /// Encoded length of the frame in the message list format, in bytes.
     size: usize,
     /// Whether the frame has regular messages with a payload, and so may be sent after control
     /// traffic.

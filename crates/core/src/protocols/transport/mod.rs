@@ -48,8 +48,9 @@ pub struct Transport {
     bundler: Bundler,
     /// Unicasts that wait for the physical address of their destination.
     unresolved: Unresolved,
-    /// The last view whose event reached this layer. Frames filled before that event are sent to
-    /// the previous view.
+    /// The last view that was passed down to this layer. It changes only when the view event
+    /// arrives here, so multicasts bundled before that event still go to the members of the
+    /// previous view.
     view: Option<Arc<View>>,
     /// Departed members and the time they left. Entries expire after [`LEAVE_GRACE`].
     leavers: BTreeMap<Uuid, Time>,
@@ -143,8 +144,9 @@ impl Transport {
         }
     }
 
-    /// Returns a refusal if `m` fits into no packet. A message with a seqno must have been refused
-    /// earlier ([`crate::stack::size`]).
+    /// Returns a refusal if `m` is too large for a packet. Messages with a sequence number must be
+    /// checked before they get one ([`crate::stack::size`]), because refusing them here would leave
+    /// a gap that can never be filled.
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
         // A single-message packet starts with the version and the packet flags.
         const PACKET_START: usize = 3;

@@ -29,7 +29,8 @@ impl FrameBatches {
     fn add(&mut self, src: Uuid, m: wire::Message) {
         let oob = m.has(Flags::OOB);
         let batches = if oob { &mut self.oob } else { &mut self.regular };
-        // Most frames are one batch.
+        // Most frames yield a single batch, so the first batch reserves space for all remaining
+        // messages.
         let capacity = if !batches.is_empty() || needs_own_batch(&m) { 1 } else { self.remaining };
         match batches.last_mut() {
             Some(b)
@@ -112,8 +113,9 @@ impl Transport {
     /// Validates a message and returns its sender if it is to be delivered. Rejected messages are
     /// counted.
     ///
-    /// `foreign` is the cluster name of the enclosing list, if that is another cluster. It does not
-    /// apply to messages that are dispatched individually.
+    /// `foreign` is the cluster name of the frame that contained the message, if it differs from
+    /// the local one. The message is then rejected, unless it is dispatched in its own batch (OOB
+    /// with DONT_BUNDLE). For such a message, only the cluster name in its own header is checked.
     fn admit(
         &mut self,
         m: &mut wire::Message,
@@ -128,8 +130,8 @@ impl Transport {
             _ if names_other_cluster(m, cx) => Err(DropReason::WrongCluster),
             None => Err(DropReason::BadSender),
             Some(s) if s == cx.local() && m.is_multicast() => Err(DropReason::OwnMulticast),
-            // Unicasts to this member itself never use the network, so another process is using its
-            // address.
+            // A unicast that this member sends to itself never uses the network. This one must
+            // therefore come from another process that uses this member's UUID, and is rejected.
             Some(s) if s == cx.local() => Err(DropReason::BadSender),
             Some(s) => Ok(s),
         };

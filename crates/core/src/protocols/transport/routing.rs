@@ -184,8 +184,8 @@ impl Transport {
         let mut peers = Vec::with_capacity(view.members.len());
         for m in view.members.iter().filter(|m| **m != local) {
             match self.address_of(*m, cx) {
-                // A restarted process shares its address with its previous incarnation until that
-                // is excluded.
+                // A restarted process has the same address as its previous incarnation, which may
+                // still be in the view. Send only one copy to that address.
                 Some(at) if peers.contains(&at) => {}
                 Some(at) => peers.push(at),
                 None => {

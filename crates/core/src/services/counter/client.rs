@@ -63,8 +63,9 @@ struct Pending {
 enum RequestPhase {
     /// Performing the action.
     Act,
-    /// Creating the missing counter first, with this request id. The action keeps its own id,
-    /// because a delayed duplicate may execute it once another member has created the counter.
+    /// Creating the missing counter first, with this separate request id. The action keeps its
+    /// original id: if another member creates the counter, a delayed duplicate of the action may be
+    /// executed, and the coordinator must then recognize the retry as the same request.
     Create(i64),
 }
 
@@ -113,7 +114,8 @@ impl Pending {
 
 /// The time without a response after which a request is resent to a coordinator that deduplicates.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
-/// An upper bound on the time that a JGroups coordinator takes to reconcile.
+/// An upper bound on the time that a new JGroups coordinator takes to collect the members' counters
+/// (reconciliation), during which it drops requests.
 const RECONCILIATION: Duration = Duration::from_secs(11);
 
 impl Client {
@@ -234,14 +236,17 @@ impl Client {
         };
         self.end_where(lost, cx);
         if capabilities::replicates_counters(coordinator) {
-            // A successor announces when it is ready. The first coordinator makes no such
-            // announcement.
+            // A member that takes over as coordinator sends `ResendPending` when it is ready, so
+            // the requests wait for that. In this member's first view no such message may come, so
+            // they are sent immediately.
             if before.is_none() {
                 self.send_all(cx);
             }
             return;
         }
-        // A JGroups member that already coordinated its partition does not reconcile.
+        // A new JGroups coordinator drops requests while it reconciles the counters, so hold them
+        // back. That is unnecessary if it already coordinated its partition before a merge, because
+        // it then does not reconcile.
         let was_coordinator = view.subgroups.iter().any(|s| s.coordinator() == coordinator);
         if before.is_some() && !was_coordinator {
             self.not_before = Some(cx.now + RECONCILIATION);
@@ -305,7 +310,8 @@ impl Client {
                     self.last += 1;
                     self.enter_phase(id, RequestPhase::Create(self.last), cx);
                 }
-                // A duplicate of the action or of the creation also found no counter.
+                // A duplicate of an earlier request also found no counter. The creation is already
+                // in progress, so ignore the response.
                 RequestPhase::Create(_) => {}
             },
             (result, _) => {
@@ -327,7 +333,9 @@ impl Client {
     fn enter_phase(&mut self, id: i64, step: RequestPhase, cx: &mut Cx<'_>) {
         if let Some(p) = self.pending.get_mut(&id) {
             p.step = step;
-            // A deduplicating coordinator may have been sent duplicates that are still in flight.
+            // A coordinator that does not deduplicate was sent the request only once and has
+            // responded, so nothing is in flight any more. A deduplicating coordinator may have
+            // been sent duplicates that are still in flight, so its record is kept.
             if p.asked.is_some_and(|(m, _)| !capabilities::replicates_counters(m)) {
                 p.asked = None;
                 p.in_flight = false;

@@ -170,7 +170,8 @@ impl Counter {
     fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         self.client.install(view, cx);
         self.server.install(view, cx);
-        // A view that was held during a state transfer may already be primary.
+        // State transfer may have held this view back until after PRIMARY declared it primary. No
+        // further event reports that status, so check it now.
         if cx.group().is_primary(cx.now) {
             self.server.primary_status_changed(cx);
         }

@@ -145,7 +145,8 @@ impl Server {
             self.snapshot.complete = true;
         }
         self.snapshot.table.prune(|m| view.contains(m));
-        // Under a JGroups coordinator, JGroups' rules apply, and every table counts as complete.
+        // JGroups has no notion of an incomplete table, so under a JGroups coordinator this
+        // member's table always counts as complete.
         self.snapshot.complete |= !capabilities::is_rgroups(view.coordinator());
         if view.coordinator() != local {
             self.role = Role::Backup { applied: None, owes_ack: false };
@@ -207,16 +208,17 @@ impl Server {
         let mut snapshot = Snapshot { complete: false, stamp: newest, table: Default::default() };
         for other in &snapshots {
             snapshot.complete |= other.complete;
-            // With PRIMARY, only the newest tables count. The others are stale, whatever their
-            // versions.
+            // With PRIMARY, merge only the tables that changed in the most recent view. The others
+            // are stale, even if their counters have higher versions.
             if !primary || other.stamp == newest {
                 snapshot.table.merge(&other.table);
             }
         }
         self.snapshot = snapshot;
         if primary && !self.snapshot.complete {
-            // All members joined a coordinator that is now gone, so none has the complete state. A
-            // later view may add a member that does.
+            // No member has a complete table: all of them joined under a coordinator that left
+            // before it had sent them one. Do not serve requests yet, because a later view may add
+            // a member that has a complete table.
             return;
         }
         self.snapshot.complete = true;
@@ -425,8 +427,9 @@ impl Server {
     }
 
     pub(super) fn primary_status_changed(&mut self, cx: &mut Cx<'_>) {
-        // A new chain of primary views starts with its members' tables, even if the group's founder
-        // is gone.
+        // The first view of a new chain of primary views has no earlier state to wait for. Its
+        // members' tables therefore count as complete, even if the member that founded the group is
+        // gone.
         self.snapshot.complete |= cx.group().primary.is_some_and(|claim| claim.is_first);
         self.end_gathering(cx);
         self.serve_held(cx);

@@ -104,7 +104,9 @@ impl Table {
             CounterOperation::CompareAndSet { expected, update } if expected == value => {
                 changed(Some(update), value)
             }
-            // A failed swap is recorded too, because a duplicate might succeed later.
+            // The outcome of a failed swap is recorded too. Otherwise a duplicate of the request
+            // would be executed again, and might succeed although the client was told that it
+            // failed.
             CounterOperation::CompareAndSet { .. } => {
                 let state = State { value: Some(value), version };
                 let outcome = Outcome::Done { value, version };

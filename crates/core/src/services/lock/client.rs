@@ -133,7 +133,8 @@ impl Client {
             return cx.complete::<Acquire>(token, Err(why));
         }
         let no_wait = !request.wait;
-        // Even without queueing, the request takes a round trip.
+        // A non-waiting request does not queue for the lock, but still needs a round trip to the
+        // server, so it gets a fixed timeout.
         let until = if no_wait { Some(ROUND_TRIP_TIMEOUT) } else { timeout }.map(|t| cx.now + t);
         self.last += 1;
         let state = State::Waiting { token, ticket: None, no_wait, until };
@@ -221,7 +222,8 @@ impl Client {
         if view.is_merge() && cx.group().primary.is_none() && !keeps_in_merge(view, cx.local()) {
             self.lose_all(LockLoss::Merged, cx);
         }
-        // A process that was paused may receive the view before its lease timer fires.
+        // A process that was paused may receive the view before its lease timer fires. Give up
+        // expired locks first, so that they are not claimed in the new view.
         self.check_trust(cx);
         let mut claims = Vec::new();
         for (request_id, entry) in &mut self.requests {
@@ -385,7 +387,8 @@ impl Client {
         self.check_trust(cx);
     }
 
-    /// With PRIMARY, gives up all held locks once the last primary view can no longer be trusted.
+    /// With PRIMARY, gives up all held locks once this member's lease on the last primary view has
+    /// expired. From then on, a primary view without this member may grant them to other members.
     pub(super) fn check_trust(&mut self, cx: &mut Cx<'_>) {
         if is_lease(cx) && cx.group().trusted_until <= cx.now {
             self.lose_all(LockLoss::NotPrimary, cx);
@@ -535,7 +538,8 @@ impl Request {
     }
 }
 
-/// Returns whether held locks are leases that expire with the trust in the last primary view.
+/// Returns whether held locks expire when this member's lease on the last primary view does, which
+/// is the case if the stack has PRIMARY.
 fn is_lease(cx: &Cx<'_>) -> bool {
     #[cfg(feature = "mutants")]
     if cx.mutant(crate::stack::mutants::Mutant::LockOutlivesLease) {

@@ -249,7 +249,8 @@ impl Lock {
         let server = view.members.iter().copied().find(|m| capabilities::locks(*m));
         self.server.install(view, server, cx);
         self.client.install(view, server, cx);
-        // A view that was held during a state transfer may already be primary.
+        // State transfer may have held this view back until after PRIMARY declared it primary. No
+        // further event reports that status, so check it now.
         if cx.group().is_primary(cx.now) {
             self.client.primary_status_changed(cx);
             self.server.pump(cx);

@@ -203,7 +203,8 @@ impl Server {
     fn claims(&mut self, from: Uuid, list: Vec<Claim>, cx: &mut Cx<'_>) {
         match &mut self.role {
             Role::None => {}
-            // The client has not received `Ready`.
+            // The client repeated its claims because it has not received `Ready`, so send that
+            // again.
             Role::Active(_) => self.send(from, LockMessage::Ready, cx),
             Role::Collecting { missing, claims } => {
                 let Some(at) = missing.iter().position(|m| *m == from) else { return };
@@ -225,8 +226,9 @@ impl Server {
     fn begin(&mut self, mut claims: Vec<(Uuid, Claim)>, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         self.role = Role::Active(BTreeMap::new());
-        // Held locks come first, latest grant first: the server that made it knew that the previous
-        // holder was gone. Waiters with a queue position follow, then all others.
+        // Enter held locks first, highest fencing token first. If two members claim the same lock,
+        // the later grant thus wins, because the server that made it knew that the previous holder
+        // was gone. Waiters with a queue position follow, then all others.
         let rank = |m: Uuid| view.rank(m).unwrap_or(usize::MAX);
         claims.sort_by_key(|(from, c)| match c.state {
             ClaimState::Held { token } => (0, u64::MAX - token, rank(*from), c.request_id),
@@ -266,8 +268,9 @@ impl Server {
             ClaimState::Held { token } => token,
             ClaimState::Waiting { ticket: None } | ClaimState::NoWait => self.next(),
         };
-        // Later values must exceed any claimed value. The cap keeps a claim from exhausting the
-        // range.
+        // Fencing tokens and queue positions assigned from now on must exceed the claimed one, so
+        // raise the counter to it. The counter is raised at most to the middle of this view's
+        // range, so that a very high claim cannot use up the range.
         let highest_of_view = ((self.last >> VIEW_SHIFT) << VIEW_SHIFT) | u64::from(u32::MAX >> 1);
         self.last = self.last.max(position.min(highest_of_view));
         let Role::Active(table) = &mut self.role else { return };

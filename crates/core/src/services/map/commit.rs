@@ -1,10 +1,13 @@
 //! Tracks a change from its submission until it is certain to persist.
 //!
-//! A change is certain once all members of a view have responded while the local replica was in
-//! sync in that view. This usually takes one RPC. A change without effect, the *probe*, is used to
-//! wait for such a view: before the change, and again after it if the view has changed meanwhile.
-//! This is needed because a member that was cut off also applies its own change, and sees all other
-//! members as having left.
+//! A change is certain to persist once all members of a view have responded while the local replica
+//! was in sync in that view, that is, known to be the replica that all members keep. This usually
+//! takes one RPC.
+//!
+//! A *probe* is an RPC that changes nothing. Probes are sent before the change until the replica is
+//! in sync, and again after the change if the view has changed meanwhile. The responses to the
+//! change alone would prove nothing in that case: a member that was cut off from the group also
+//! applies its own change, and sees all other members as having left.
 
 use super::{Change, SyncStatus, Unusable};
 use crate::Uuid;
@@ -127,7 +130,9 @@ impl Commit {
             Status::Answered(_) if !missing.is_empty() => {
                 Err(CommitFailure::NotEverywhere(missing))
             }
-            // This change itself may have made differing replicas equal.
+            // Different results show that the replicas differed before the change. The change
+            // itself may have made them equal, so that comparing them would not reveal which result
+            // is the valid one.
             Status::Answered(_) if view_changed && responses.iter().any(differs) => {
                 Err(CommitFailure::Uncertain)
             }

@@ -18,10 +18,12 @@ pub(super) const COMPARE: i16 = crate::services::rpc::CONTROL_METHOD;
 /// A member's summary of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Summary {
-    /// The number of the last primary view that the replica derives from, plus one. 0 if there is
-    /// none.
+    /// The number of the last primary view in which this replica, or the one that it was copied
+    /// from, was in sync, plus one. 0 if there is none. The replica with the highest value is
+    /// preferred.
     pub(super) lineage: u64,
-    /// Whether the member was excluded, or was in a partition whose replica a merge discards.
+    /// Whether this replica gives way to others of the same lineage, because the member was
+    /// excluded, or was in a partition whose replica a merge discards.
     pub(super) yields: bool,
     /// The hash of the replica's entries.
     pub(super) fingerprint: u64,
@@ -95,8 +97,9 @@ impl Announcements {
 
     /// Selects the surviving replica, once all summaries have arrived.
     ///
-    /// The criteria are, in order: the latest primary view, not yielding, the most members with
-    /// that replica, and the rank of the member.
+    /// The replica with the highest `lineage` wins. Ties go to a replica whose `yields` is not set,
+    /// then to the replica that most members have, and finally to that of the member that is first
+    /// in the view.
     pub(super) fn choice(&self, view: &View) -> Option<Choice> {
         let summary = |m: &Uuid| match self.of(*m, view)? {
             Announcement::Summary(summary) => Some((*m, summary)),

@@ -19,8 +19,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;
 
-/// Maximum number of held responses. They count as running requests, and must leave capacity for
-/// the comparison.
+/// Maximum number of held responses. Their requests count towards the RPC layer's `MAX_RUNNING`.
+/// Only half of that is used, so that the RPCs with which members compare their replicas are still
+/// accepted.
 const MAX_HELD_RESPONSES: usize = MAX_RUNNING / 2;
 
 /// An action that the driver of a [`Replicator`] must perform, in the order returned.
@@ -337,8 +338,9 @@ impl Replicator {
         if !choice.holders.contains(&self.local) {
             return self.fetch(choice, Vec::new());
         }
-        // The entries are equal but the history differs, so earlier responses may be inconsistent
-        // with the surviving history.
+        // This member already has the chosen entries, but may have reached them through a different
+        // sequence of changes. Its earlier responses may then contradict the surviving history, so
+        // this counts as a replacement of the replica, which makes pending commits uncertain.
         self.generation += u64::from(self.yields || self.lineage < choice.lineage);
         if self.merged.take().is_some() {
             self.pending_actions.push_back(ReplicatorAction::Merged(choice.holders, Vec::new()));

@@ -128,8 +128,9 @@ impl Calls {
     /// Builds the requests: one multicast if the targets are all members or all other members, and
     /// otherwise one unicast per target.
     ///
-    /// A multicast also reaches members that join or merge while it is in flight, and an exclusion
-    /// list cannot name members that the caller does not know yet.
+    /// A smaller subset is never addressed by a multicast with an exclusion list. A multicast also
+    /// reaches members that join or merge while it is in flight. The list cannot name them, so they
+    /// would execute the request.
     fn requests(
         &mut self,
         id: i64,
@@ -171,13 +172,14 @@ impl Calls {
         excluded: Option<Vec<Address>>,
         cx: &mut Cx<'_>,
     ) -> Message {
-        // JGroups responds to every request with a non-zero id.
+        // JGroups responds to every request with a non-zero id, so use 0 if no response is wanted.
         let request = if call.wait == Wait::None { 0 } else { id };
         let header = correlator(CorrelatorKind::Request, request, excluded);
         message.headers.put(ProtId::REQUEST_CORRELATOR, header);
         message.flags |= call.flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
         if message.has(Flags::NO_RELIABILITY) {
-            // The credit of a lost unreliable request would never be returned.
+            // An unreliable request bypasses flow control, because its credit would never be
+            // returned if it were lost.
             message.flags |= Flags::NO_FC;
         }
         if matches!(message.body, Body::Object(_)) {
@@ -292,7 +294,9 @@ impl Calls {
         let survives = |m: Uuid| survives(m) || (merged && view.contains(m));
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
-            // A view that was held during a state transfer may be older than the RPC.
+            // A view that was held during a state transfer may be older than the view in which the
+            // RPC started. Skip such RPCs: a target that is absent from the older view has not
+            // left.
             let is_newer = |p: &&mut Pending| p.view.is_none_or(|v| v.id < view.id.id);
             let Some(pending) = self.pending.get_mut(&id).filter(is_newer) else { continue };
             for t in pending.targets.iter_mut().filter(|t| t.is_open() && !survives(t.member)) {

@@ -46,7 +46,8 @@ impl Correlator {
         if cx.group().sends_suspended(cx.now) == Some(PrimaryStatus::No) {
             return Some(SendRefusal::NotPrimary);
         }
-        // The RPCs that fill the table may be waiting for this one.
+        // Control RPCs are exempt from the limits below. The pending RPCs that have reached a limit
+        // may be unable to complete until this one does, so refusing it could deadlock.
         if call.ask.is_control() {
             return None;
         }

@@ -65,7 +65,8 @@ impl ServiceRequest for Call {
     type Output = CallOutcome;
 }
 
-/// The application's response to a [`Requested`] notice. Submit it detached.
+/// The application's response to a [`Requested`] notice. It has no result, so submit it with
+/// `ServiceRequest::detached`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Respond {
     /// The id of the request.

@@ -181,8 +181,10 @@ impl Caller {
         if forms::is_serialized(&answer, form, &body) {
             flags |= Flags::SERIALIZED;
         }
-        // A response never waits for credit (decision 053). The caller's pending RPCs bound the
-        // responses to it, and a caller that waits for one may be withholding the credit.
+        // A response is exempt from flow control (decision 053). Waiting for credit could deadlock,
+        // because the caller may consume no messages, and so return no credit, until it has the
+        // response. The exemption is safe because the caller's limit on pending RPCs also limits
+        // the responses to it.
         let m = message(member, kind, id, body).with_flags(flags).into_control();
         if let Some(limit) = size::exceeded(&m, cx) {
             return self.fail(format!("the result is over the limit of {limit} bytes"), cx);

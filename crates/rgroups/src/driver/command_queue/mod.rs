@@ -1,7 +1,9 @@
-//! The queue from the application to the driver.
+//! The command queue, which carries requests from the application to the driver (the member's event
+//! loop).
 //!
-//! It holds the [`SendWindows`] under the same lock, so that admitting a message and queueing it
-//! are one step.
+//! The same lock protects the [`SendWindows`], which track how many bytes may be sent to each
+//! destination without waiting. Checking that a message fits its window (admitting it) and queueing
+//! it are therefore one atomic step.
 
 mod replies;
 mod request;
@@ -22,8 +24,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use tokio::sync::oneshot;
 
-/// Bytes that may be queued before every send has to wait for its result. Credit bounds each send
-/// queue, so only traffic without flow control or to many destinations reaches this.
+/// Size of the command queue, in bytes, above which a send no longer returns as soon as it is
+/// queued, but waits until the stack has accepted it. Credit already limits the bytes queued per
+/// destination, so only traffic without flow control or to many destinations reaches this size.
 const LIMIT: u64 = 8_000_000;
 /// Maximum cost of a run (consecutive multicasts queued as a unit), in bytes. Once a run reaches
 /// it, the next multicast starts a new one.
@@ -65,8 +68,9 @@ pub(crate) enum Attempt {
     Admitted,
     /// The message has to wait for credit, from this member if it is known.
     NoCredit(wire::Message, Option<Address>),
-    /// The message has to wait for the driver: the queue exceeds [`LIMIT`], or the message has no
-    /// flow control and sends to its destination are held back.
+    /// The message must be submitted as an operation that waits for the stack's result. Either the
+    /// queue exceeds [`LIMIT`], or the message bypasses flow control but the stack is currently
+    /// holding back all sends to its destination.
     Congested(wire::Message),
     Closed,
 }
@@ -112,14 +116,16 @@ impl CommandQueue {
     /// Releases the lock, and wakes the driver if it sleeps.
     fn notify(&self, state: MutexGuard<'_, State>) {
         drop(state);
-        // The load avoids a write while the driver is busy.
+        // Check with a plain load first, which avoids the more expensive atomic swap in the common
+        // case that the driver is already awake.
         if self.asleep.load(Ordering::Acquire) && self.asleep.swap(false, Ordering::AcqRel) {
             self.waker.wake_by_ref();
         }
     }
 
-    /// Queues a message if its send window admits it. See [`SendWindows::admit`] for `oversize`.
-    /// `QueueId::Free` is the queue of messages without flow control.
+    /// Queues a message if it fits its send window. With `oversize`, a message that is larger than
+    /// the window can ever be is admitted too (see [`SendWindows::admit`]). `QueueId::Free` is the
+    /// queue of messages without flow control.
     pub(crate) fn attempt(
         &self,
         (queue, cost): Charge,
@@ -241,7 +247,8 @@ impl CommandQueue {
     /// Announces that the driver is about to sleep. Returns false if requests are queued.
     pub(super) fn may_sleep(&self) -> bool {
         self.asleep.store(true, Ordering::SeqCst);
-        // The lock orders this check and every later push, which therefore sees the announcement.
+        // No wakeup is lost: a request pushed before this lock is taken is seen here, and a push
+        // after it sees `asleep` and wakes the driver.
         let idle = self.lock().requests.is_empty();
         if !idle {
             self.asleep.store(false, Ordering::Release);
@@ -275,7 +282,8 @@ impl CommandQueue {
         taken
     }
 
-    /// Publishes the send windows at the end of a turn.
+    /// Stores the stack's current send capacity in the send windows, where senders see it. The
+    /// driver calls this at the end of each turn.
     pub(super) fn publish(&self, updates: Vec<WindowUpdate>) {
         let mut state = self.lock();
         updates.into_iter().for_each(|update| state.windows.update(update));

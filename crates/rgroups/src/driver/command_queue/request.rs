@@ -10,7 +10,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The queue of a send, and its cost there in bytes.
+/// The flow control queue that a send uses (multicast, one unicast destination, or none), and the
+/// bytes that the send is charged in that queue.
 pub(crate) type Charge = (QueueId, u64);
 
 /// Work for the driver.
@@ -19,7 +20,8 @@ pub(crate) type Charge = (QueueId, u64);
 /// late, so it derives the stack's timeout from the deadline at that point.
 #[derive(Debug)]
 pub(crate) enum Request {
-    /// Messages that the send windows have admitted. Their senders do not wait.
+    /// Messages for which flow control had enough credit when they were queued. Their `send` calls
+    /// have already returned, so no result is reported.
     Messages(MessageBatch, Charge),
     /// A command whose caller waits for the result.
     Operation {
@@ -38,8 +40,8 @@ pub(crate) enum Request {
         deadline: Time,
         chunk_queue: Arc<ChunkQueue>,
     },
-    /// Reports that the reader has read the complete state, with its bytes if the reader collected
-    /// them.
+    /// Reports that the application's state reader has read a fetched state to the end. `assembled`
+    /// holds the whole state if the reader collected its chunks.
     TakeState {
         take: app::TakeState,
         assembled: Option<Bytes>,
@@ -50,7 +52,7 @@ pub(crate) enum Request {
         progress: Arc<SendProgress>,
     },
     Inspect(oneshot::Sender<Inspection>),
-    /// Makes these peers unreachable.
+    /// Fault injection: drops all traffic to and from these peers.
     Faults(Vec<SocketAddr>),
     /// Stops without leaving.
     Abort,

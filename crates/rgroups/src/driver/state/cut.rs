@@ -28,7 +28,8 @@ impl Cut {
         self.discarded.load(Ordering::Acquire)
     }
 
-    /// Returns how a multicast, given as its stream and sequence number, relates to the state.
+    /// Returns whether the state includes a multicast, precedes it, or lacks it while including
+    /// later ones. `stream` is the member that assigned the multicast's `seqno`.
     pub(crate) fn inclusion(&self, (stream, seqno): (Uuid, i64)) -> Inclusion {
         self.contents.inclusion(stream, seqno)
     }

@@ -19,7 +19,9 @@ impl StateError {
                 }
                 StateOutcome::Unanswered => "no response".to_owned(),
                 StateOutcome::Refused(why) => why.escape_debug().to_string(),
-                // A lagging provider is retried repeatedly; identical attempts are listed once.
+                // The provider's state lacked multicasts that this member had already delivered.
+                // Such a provider is retried repeatedly, so identical consecutive attempts are
+                // listed only once below.
                 StateOutcome::Behind => "its state was too old".to_owned(),
                 other => format!("{other:?}"),
             };

@@ -19,8 +19,8 @@ use std::time::Duration;
 /// The stack's result for a state request.
 pub(crate) type Fetched = Result<Option<FetchedState>, StateFailure>;
 
-/// The number of read bytes after which the reader reports its progress. It also reports when no
-/// chunk is available.
+/// The reader reports to the stack how much it has read, which lets the provider send more. It does
+/// so after this many bytes, and whenever no chunk is available.
 const REPORT_THRESHOLD: u64 = 64_000;
 
 /// An item returned by [`StateReader::next`].
@@ -44,7 +44,8 @@ enum QueueItem {
 struct QueueState {
     items: VecDeque<QueueItem>,
     bytes: usize,
-    /// The number of the most recent attempt.
+    /// The number of the most recent attempt. An attempt is one try at fetching the state from one
+    /// provider.
     attempt: u64,
     outcome: Option<Fetched>,
     reader: Option<Waker>,
@@ -58,8 +59,9 @@ impl QueueState {
     }
 }
 
-/// The queue of received but unread chunks. It is bounded by the window that the stack grants the
-/// provider, or by the thread that reads the socket.
+/// The queue of received but unread chunks. It has no limit of its own. With STATE, the stack
+/// limits how many unread bytes the provider may send. With STATE_SOCK, the thread that reads the
+/// socket blocks while too many bytes are queued.
 #[derive(Debug)]
 pub(crate) struct ChunkQueue {
     state: Mutex<QueueState>,
@@ -175,7 +177,8 @@ pub struct StateReader {
     op: OpId,
     attempt: u64,
     provider: Option<Address>,
-    /// Bytes returned in the current attempt. The last chunk may still be in use.
+    /// Bytes returned to the application in the current attempt. The last chunk counts as read only
+    /// at the next call to `next`, because the application may still be processing it.
     returned: u64,
     /// The value of `returned` that was last reported to the stack.
     reported: u64,
@@ -321,7 +324,8 @@ impl StateReader {
                 QueueItem::Bytes(b) => {
                     self.returned += b.len() as u64;
                     self.total += b.len() as u64;
-                    // A state that arrives in one message (attempt 0) is not copied.
+                    // Attempt 0 denotes a state that arrived in one message. It is a single chunk,
+                    // so it need not be copied into the assembly buffer.
                     if let (Some(Collected::Partial(partial)), 1..) =
                         (&mut self.assembled, self.attempt)
                     {

@@ -123,11 +123,13 @@ pub fn choose_bind_addr(
         (None, Some(rules)) => (rules, BindOrigin::Variable),
         (None, None) => (DEFAULT_BIND_RULE.to_owned(), BindOrigin::Default),
     };
-    // The list may be incomplete; a single literal address is accepted even if it is not listed.
+    // The list of interfaces may be incomplete, so a literal address that is the only rule is
+    // accepted even if no listed interface has it.
     let all = interfaces();
     let has_v4 = all.iter().any(|i| i.ip.is_ipv4());
     let version = match origin {
-        // The default multicast group is an IPv4 address.
+        // With the default rules, use IPv4 unless another version is requested, because the default
+        // multicast group is an IPv4 address.
         BindOrigin::Default if has_v4 => Some(version.unwrap_or(IpVersion::V4)),
         BindOrigin::Default | BindOrigin::Attribute | BindOrigin::Variable => version,
     };

@@ -246,7 +246,8 @@ impl Lock {
         let shared = self.channel.shared();
         let op = shared.commands.next_op();
         let lost = shared.services.get_or_default::<Holds>().watch(op);
-        // From here on a grant is released, even if this future is dropped.
+        // Create the `Hold` before sending the request. If this future is dropped, dropping the
+        // `Hold` withdraws the request, or releases the lock if it was already granted.
         let hold = Hold { channel: self.channel.clone(), op, released: false };
         let request = Acquire { name: self.name.clone(), wait: timeout != Some(Duration::ZERO) };
         let token = flatten(self.channel.perform(op, request, timeout).await)?;
@@ -385,7 +386,8 @@ fn failure(f: LockFailure) -> LockError {
         LockFailure::TooMany { limit } => LockError::TooMany { limit },
         LockFailure::NameTooLong { limit } => LockError::NameTooLong { limit },
         LockFailure::NotHeld => LockError::Lost,
-        // An operation is withdrawn only when its caller has stopped waiting.
+        // The remaining failures mean that the channel closed or that the operation was cancelled.
+        // A cancelled operation has no caller left to see the error.
         _ => LockError::Closed,
     }
 }

@@ -20,8 +20,8 @@ pub enum MapError {
         /// The reason why the state is invalid.
         why: String,
     },
-    /// The key or value cannot be stored, or the map is named and the view contains a JGroups
-    /// member. The operation had no effect.
+    /// The key or value cannot be stored, or the map was opened with `Map::named` and the view
+    /// contains a JGroups member, which does not support named maps. The operation had no effect.
     #[error("map operation {what} failed: {why}")]
     Unusable {
         /// The name of the operation.
@@ -35,8 +35,9 @@ pub enum MapError {
         /// The decoding error.
         why: String,
     },
-    /// This member did not apply the change. It may still do so, depending on the inner error:
-    /// after [`RpcError::Timeout`] with `sent`, the change is in flight to all members.
+    /// The RPC that carries the change failed before this member applied the change. The inner
+    /// error determines whether it may still be applied: after [`RpcError::Timeout`] with `sent`
+    /// set, the change is in flight to all members, including this one.
     #[error("map change was not applied locally: {0}")]
     Call(#[from] RpcError),
     /// This member applied the change, but other members have not confirmed it. The change is still
@@ -46,16 +47,16 @@ pub enum MapError {
         /// The members that have not confirmed, each with its error.
         missing: Vec<(Address, RpcError)>,
     },
-    /// The replicas were not compared or fetched in time after a view change. The operation had no
-    /// effect.
+    /// After a view change, the members compare their replicas and fetch a new one if they differ.
+    /// That did not finish before the change timed out. The operation had no effect.
     #[error("map change was not applied: replicas are not in sync (waiting for {})", .waiting_for.join(", "))]
     NotInStep {
         /// The names of the members that have not reported or provided their replica.
         waiting_for: Vec<String>,
     },
     /// The view changed while the change was in flight, and this member was partitioned away or had
-    /// to replace its replica. The surviving replica has applied the change either once or not at
-    /// all.
+    /// to replace its replica. The replica that the group keeps has applied the change either once
+    /// or not at all; read the key to find out.
     #[error(
         "the outcome of the map change is unknown: the view changed while it was in \
                  flight"

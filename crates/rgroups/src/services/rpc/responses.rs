@@ -62,8 +62,8 @@ pub enum RpcError {
         /// be.
         sent: bool,
     },
-    /// The target left the group during the RPC, or a merge brought it back. It may or may not have
-    /// executed the request.
+    /// The target left the group during the RPC, or was in another partition and rejoined through a
+    /// merge. It may or may not have executed the request.
     #[error("{0} left the group during the RPC")]
     Left(Address),
     /// The target is not in the view. The request was not sent to it.
@@ -101,8 +101,9 @@ pub enum RpcError {
     /// effect of the request. It did not execute the request and has no result.
     #[error("{0} skipped the RPC: its fetched state already contains the effect")]
     CoveredByState(Address),
-    /// The target did not execute the request. It has just fetched a state that lacks the request
-    /// but contains later messages from the caller.
+    /// The target did not execute the request. It has just fetched a state that lacks the request's
+    /// effect but includes later messages from the caller, so executing the request now would
+    /// violate the caller's order.
     #[error(
         "{0} did not execute the RPC: a state transfer skipped the request, and the fetched state \
          does not include the request's effect"

@@ -97,7 +97,9 @@ impl ValueCall {
             ObjectValue::Float(_) => JavaClass::Float,
             ObjectValue::Double(_) => JavaClass::Double,
             ObjectValue::ByteArray(_) => JavaClass::ByteArray,
-            // The type table has no entry for other classes. Call methods that take them by number.
+            // `JavaClass` has no variant for these values, so they are declared as `String`. A Java
+            // method with a parameter of any other class cannot be found by name; call it by its
+            // number (`MethodName::Numbered`).
             ObjectValue::Null
             | ObjectValue::Str(_)
             | ObjectValue::JavaSerialized(_)

@@ -117,8 +117,8 @@ fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     outlives.then(|| violation(h, c, "J1", "still pending when its caller left"))
 }
 
-/// J2: an RPC is refused only if the caller is not yet or no longer a member, or if PRIMARY refuses
-/// it.
+/// J2: an RPC is refused only if the caller is not yet or no longer a member, or if the PRIMARY
+/// protocol refuses it because the caller's view is not primary.
 fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.facts_of(c.record.caller).take_while(|(i, _)| *i <= end);
@@ -177,7 +177,7 @@ fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<V
 }
 
 /// Returns whether `to` lists all members of `view`, with or without the caller, and `m` is outside
-/// that view.
+/// that view. Such an RPC is treated as an RPC to all members, so `m` may execute it.
 fn is_outside_full_view(view: &View, to: &[Uuid], caller: Uuid, m: Uuid) -> bool {
     let all = view.members.iter().all(|x| *x == caller || to.contains(x));
     all && to.iter().all(|x| view.contains(*x)) && !view.contains(m)
@@ -205,7 +205,8 @@ fn responses_arrive(
     executions: &Executions,
     faults: &Faults,
 ) -> Vec<Violation> {
-    // A member that was recently paused or unreachable has a backlog.
+    // A member that was recently paused or unreachable has a backlog, so the deadline does not
+    // apply if a fault was active within this time before the response.
     const RECOVERY: Duration = Duration::from_secs(1);
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let blocked = credit_waits(h);

@@ -141,8 +141,9 @@ impl EndedRpc<'_> {
         })
     }
 
-    /// Returns whether a state that `target` took before `end` includes the RPC: its provider had
-    /// executed the RPC by then, or had taken such a state itself.
+    /// Returns whether `target` received, before position `end`, a state transfer that includes the
+    /// effect of the RPC. That is the case if the provider had executed the RPC by then, or had
+    /// itself received such a state.
     fn is_in_state(&self, h: &History, target: Uuid, end: usize, executions: &Executions) -> bool {
         let during = self.rpc.began..end;
         let Some(incarnation) = h.incarnation_of(target) else { return false };
@@ -156,23 +157,26 @@ impl EndedRpc<'_> {
         })
     }
 
-    /// Returns whether `target` reported during the RPC that its state lacks messages of the
-    /// caller.
+    /// Returns whether `target` reported during the RPC that the state that it received by state
+    /// transfer lacks messages of the caller.
     fn is_reported(&self, h: &History, target: Uuid) -> bool {
         let caller = h.id(self.rpc.record.caller);
         let report = |incarnation| self.transfers.report(incarnation, caller, self.rpc.began);
         h.incarnation_of(target).and_then(report).is_some_and(|at| at < self.to)
     }
 
-    /// Returns the limit that applies if the caller was waiting for a state, which delays its
-    /// views.
+    /// Returns the limit (documented exemption) that applies if the caller was waiting for a state
+    /// transfer when the view was installed. A transfer holds back views, so the RPC learns of the
+    /// removal late.
     fn held_back(&self, h: &History, view_installed: Time) -> Option<Limit> {
         let turn =
             h.facts.partition_point(|f| f.at < view_installed)..position_after(h, view_installed);
         self.transfers.is_fetching(self.rpc.record.caller, turn).then_some(Limit::HeldBackByState)
     }
 
-    /// J3: the view that removes a target decides that target's result.
+    /// J3: once a view removes a target, the RPC stops waiting for it. The target must not end as
+    /// timed out or still awaited, and a response that it sends after that view must not be
+    /// accepted.
     fn awaits_removed_target(
         &self,
         h: &History,

@@ -40,8 +40,9 @@ pub(super) fn check(h: &History, meter: &Meter<'_>) -> Vec<Violation> {
     found
 }
 
-/// Checks that the first sample of each pool in a view shows the new accounts as full, except for
-/// the traffic since the view was installed.
+/// Checks that the first sample of each pool in a view shows the accounts with the `new` peers as
+/// having full credit, except for the traffic since the view was installed. `view` is the range of
+/// `History::facts` during which the view was current.
 fn new_accounts(
     h: &History,
     meter: &Meter<'_>,

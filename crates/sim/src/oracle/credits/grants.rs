@@ -19,8 +19,8 @@ pub(super) struct Grant {
 /// Grants by pool, granting member and credited member.
 pub(super) type Grants = BTreeMap<(Pool, Uuid, Uuid), Vec<Grant>>;
 
-/// Matches applied credit with grants, which may be reordered. Credit without a matching grant is a
-/// violation.
+/// Matches each credit that a sender applied with an unused grant of the same size, in any order,
+/// because the network may reorder grants. Credit without a matching grant is a violation.
 pub(super) fn pair_up(h: &History) -> (Grants, Vec<Violation>) {
     let mut grants = Grants::new();
     let mut found = Vec::new();
@@ -65,8 +65,10 @@ pub(super) fn from_non_members(h: &History) -> Vec<Violation> {
         let mut current = None;
         for (_, f) in h.facts_of(incarnation) {
             match &f.event {
-                // Within a turn (one event-loop iteration), the facts of the layers are recorded,
-                // in order, before those of the application.
+                // The current view is taken from the layers' trace, not from the application's view
+                // event. Within a turn (one event-loop iteration), all facts of the layers are
+                // recorded before those of the application, so only the trace is in the right order
+                // relative to the credit.
                 EventKind::Trace(Trace::ViewPassed { view, .. }) => {
                     current = views.get(view).or(current)
                 }

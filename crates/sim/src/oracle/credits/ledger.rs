@@ -1,4 +1,5 @@
-//! Derives the cost of application messages and the start of credit accounts from the history.
+//! Derives from the history how much flow control credit the application's messages cost, and when
+//! each credit account began, that is, was opened with full credit by a join or a merge.
 
 use super::super::Conditions;
 use super::meter::COST_FLOOR;
@@ -64,7 +65,7 @@ pub(super) fn account_begins(before: Option<&View>, now: &View, local: Uuid, pee
 }
 
 /// Returns the time at which this incarnation's account with `peer` last began before the position
-/// `until`.
+/// `until` (an index in `History::facts`).
 pub(super) fn account_start_time(
     h: &History,
     incarnation: Incarnation,

@@ -1,8 +1,12 @@
-//! Measures the traffic that passed flow control at both ends of each account.
+//! Measures the traffic that passed flow control at both ends of each credit account. The sender
+//! *admits* a message when it has the credit for it, and the receiver *counts* it on arrival.
 //!
-//! The traffic includes RPCs, states and total order messages, whose sizes applications do not
-//! know. All events of one turn (one event-loop iteration) have the same time, so an account's
-//! first turn counts as both before and after the start of the account.
+//! The traffic is taken from the stack's trace, because it includes RPCs, state transfers and total
+//! order messages, whose sizes applications do not know.
+//!
+//! All events of one turn (one event-loop iteration) have the same time. Traffic in the turn in
+//! which an account is opened may therefore precede or follow the opening, and the checks allow for
+//! both.
 
 use super::super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -57,7 +61,8 @@ pub(super) struct Meter<'a> {
 impl<'a> Meter<'a> {
     pub(super) fn new(h: &'a History) -> Self {
         let mut meter = Self { h, sent_charges: BTreeMap::new(), counted_charges: BTreeMap::new() };
-        // Only the first fragment carries the headers of the whole message.
+        // Only the first fragment carries the headers of the whole message, so remember the ids of
+        // wrapped messages in order to classify their later fragments.
         let mut wrapped_ids = BTreeSet::new();
         for f in &h.metered {
             let Some(incarnation) = f.incarnation else { continue };
@@ -112,7 +117,8 @@ impl<'a> Meter<'a> {
         self.sent_charges(pool, from, to).map(|d| d.charge)
     }
 
-    /// Returns the part of [`Meter::sent`] that does not belong to RPCs, states or total order.
+    /// Returns the part of [`Meter::sent`] that does not belong to RPCs, state transfers or total
+    /// order.
     pub(super) fn plain(
         &self,
         pool: Pool,

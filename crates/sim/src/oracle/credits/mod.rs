@@ -1,5 +1,9 @@
 //! Checks flow control (invariants E1 to E9): credit stays within its bounds, and so does the data
 //! queued at a receiver.
+//!
+//! A member has one credit *account* per peer in each *pool* (multicast and unicast). Sending uses
+//! up the account's balance, and the receiver grants the credit back as its application reads. A
+//! run is *at rest* once faults and sends have ended and no message is in flight.
 
 mod epochs;
 mod grants;
@@ -57,7 +61,8 @@ fn within_bounds(
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for a in accounts {
-        // A regular and an out-of-band message may each wait at the head of their queue.
+        // `shown` is the balance minus the cost of the first message in each blocked queue. There
+        // are two queues (regular and out-of-band), so it can be negative by two messages.
         let lowest = -2 * i64::try_from(c.largest_message.max(a.max)).unwrap_or(i64::MAX / 2);
         let too_much = a.balance > a.max || a.shown > a.balance as i64;
         if tally::violates("E1", !too_much && a.shown >= lowest, None) {
@@ -73,9 +78,14 @@ fn within_bounds(
     found
 }
 
-/// E7: the unread bytes of one sender are bounded by the credit of both pools plus one message in
-/// each. The bound is doubled for the first view of a pair and for the time in which the receiver's
-/// own operations wait.
+/// E7: the bytes from one sender that the application has not read are bounded by the credit of
+/// both pools plus one message in each.
+///
+/// The bound is doubled because a sender can exceed its credit in two cases:
+/// - In the first view that contains both members, the sender may already have sent data before the
+///   joining member installed that view.
+/// - An application cannot read while it waits for one of its own operations, such as a blocked
+///   send. To avoid a deadlock, its stack then grants credit for messages that are still unread.
 fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
     const POOLS: u64 = 2;
     let limit = |from| POOLS * 2 * (c.max_credits + c.largest_message) + h.no_fc_bytes(from);

@@ -1,22 +1,26 @@
-//! Checks both ends of every credit account at rest (E2, E4 and E6).
+//! Checks that no credit is duplicated (E2), lost (E4) or used by protocol messages (E6), by
+//! comparing both ends of every credit account at rest: after faults and sends have ended, when no
+//! message is in flight.
 //!
-//! Nothing is in flight at rest, so the sender's balance and the bytes that the receiver has not
-//! granted back add up to the maximum, with five exceptions. Four of them arise when an account
-//! begins. Its two ends begin at different times, so traffic in flight belongs to the old account
-//! at one end and to the new account at the other. JGroups messages carry no view id, so the
-//! receiver cannot distinguish the two.
+//! At rest, the sender's balance and the bytes that the receiver has not granted back add up to the
+//! maximum, with five exceptions. Four of them arise when an account begins, that is, when a join
+//! or a merge opens it with full credit. Each end does so when it installs the view, so the two
+//! ends begin at different times, and traffic in flight belongs to the old account at one end and
+//! to the new account at the other. JGroups messages carry no view id, so the receiver cannot tell
+//! to which account a message belongs.
 //!
 //! The sum can exceed the maximum (E2) because of:
 //! - *Messages that were sent before the account had begun at both ends and counted after it began
-//!   at the receiver*: in a burst around a join, or between a merge's digests and its view.
+//!   at the receiver.* This happens in a burst around a join, or between the exchange of digests in
+//!   a merge and the merged view.
 //! - *Grants of the old account that arrive in the new one*, while part of the new one is in use.
 //!
 //! The sum can fall below the maximum (E4) because of:
 //! - *Messages that were charged after the account began at the sender and before it began at the
 //!   receiver*, which may have skipped them or counted them in its old account.
 //! - *Grants that were lost, or that arrived before the account began at the sender.*
-//! - *Multicasts that the receiver skipped at a merge*, although the view lists the pair in one
-//!   subgroup.
+//! - *Multicasts that the receiver skipped at a merge*, although the merged view lists both members
+//!   in one subgroup, so that their account continues.
 //!
 //! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
 //! maximum, and the first credit request repairs a deficit (decision 008).
@@ -89,8 +93,9 @@ pub(super) fn check(
             format!("{parts} is below {} by more than the explained {deficit}", at_sender.max);
         found.push(Violation::new("E4", text));
     }
-    // An accepted message may be admitted in any later view, so sends are compared over the whole
-    // run.
+    // A message that the stack accepted may wait for credit and pass flow control in any later
+    // view. The application's sends are therefore compared with the admitted bytes over the whole
+    // run, not only since the account began.
     let plain: u64 = meter.plain(pool, p.sender, receiver).map(|p| p.cost).sum();
     let sent = ledger.total(pool, p.sender, receiver);
     let admitted = cost_between(meter.sent(pool, p.sender, receiver), begun.sender, Time(u64::MAX));
@@ -108,8 +113,11 @@ pub(super) fn check(
 /// Returns the bytes that the receiver counted in the new account for messages sent before the
 /// account had begun at both ends.
 ///
-/// Messages of equal cost are indistinguishable. A count is attributed to later messages first, and
-/// the remainder is included only as far as earlier messages of that cost were still in flight.
+/// The history records only the cost of a counted message, not its identity, so this works on the
+/// number of messages of each cost. Messages counted in the new account are first matched with
+/// messages sent after both ends began. Any that remain unmatched must have been sent earlier. They
+/// are included in the result, but only up to the number of earlier messages that were still in
+/// flight, so that a message that was counted twice remains a violation.
 fn in_flight(h: &History, meter: &Meter<'_>, p: &AccountEnds<'_>, begun: &StartTimes) -> u64 {
     #[derive(Default)]
     struct Messages {
@@ -136,9 +144,10 @@ fn in_flight(h: &History, meter: &Meter<'_>, p: &AccountEnds<'_>, begun: &StartT
     by_cost.iter().map(|(cost, n)| cost * n.surplus.min(n.outstanding).max(0) as u64).sum()
 }
 
-/// Returns the bytes of multicasts that were outstanding when the receiver entered a merged view
-/// after missing at least two views of its subgroup. The receiver cannot rule out that it was
-/// excluded meanwhile, so it skips them.
+/// Returns the bytes of multicasts that the sender had sent and the receiver had not yet counted
+/// when the receiver installed a merged view after missing at least two views of its subgroup. The
+/// receiver cannot rule out that one of the missed views excluded it, so it skips those multicasts
+/// and never grants their credit back.
 fn skipped_at_merge(
     h: &History,
     meter: &Meter<'_>,

@@ -88,7 +88,8 @@ fn merged_after_an_rpc() -> History {
     h
 }
 
-/// Samples all accounts as full, as they are at their start, and enters the at-rest phase.
+/// Records a sample in which all accounts have full credit, as newly opened accounts must. Then
+/// enters the at-rest phase, in which the oracle assumes that no message is in flight.
 fn come_to_rest(h: &mut History) {
     for incarnation in [A, B, C] {
         sample_full(h, incarnation);

@@ -1,9 +1,14 @@
 //! Checks tail repair (C11a): the survivors of a view change have delivered the same tail (the last
 //! multicasts of a departed member), or raise `FlushIncomplete`.
 //!
-//! The event is checked too, as `C11a/event`: it is a violation unless deliveries differed or a
-//! documented limit applied. Every removal counts as a case, with or without the event, so the
-//! exempted share is the share of removals in which a false event would be accepted.
+//! Before they install the view, the survivors report which multicasts of the departed member they
+//! have, and repair the differences from the copies that they keep. Members that use NAKACK4 keep
+//! no copies, so they can only detect a difference.
+//!
+//! False alarms are checked too, as `C11a/event`: raising `FlushIncomplete` is a violation unless
+//! deliveries differed or a documented limit (exemption) applied. The statistics count every
+//! removal of a member as a case, with or without the event. The share of exempted cases therefore
+//! shows how often a false alarm would go unnoticed.
 
 use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;
@@ -32,8 +37,8 @@ struct Transition {
 /// A `FlushIncomplete` event that was raised before a view.
 struct FlushIncompleteEvent {
     at: Time,
-    /// The time at which any member began to wait for that view, or this member for a view that it
-    /// replaced.
+    /// The earliest time at which any member began to wait for that view, or at which this member
+    /// began to wait for an earlier pending view that it superseded.
     since: Time,
     /// The departed members whose tails the event names.
     of: Vec<Uuid>,
@@ -68,8 +73,8 @@ pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
     TailChecker::of(h, c.ordered).disagreements()
 }
 
-/// Checks `FlushIncomplete` events. Views must be at the positions at which the stack installed
-/// them.
+/// Checks that no `FlushIncomplete` event was raised without cause. In `h`, each view must be at
+/// the position at which the stack installed it, not where the application saw it.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
     TailChecker::of(h, c.ordered).false_events()
 }
@@ -202,8 +207,9 @@ impl<'a> TailChecker<'a> {
         !caught_up || h.facts_of(p.incarnation).any(|(_, f)| discarded_tail(&f.event) == Some(s))
     }
 
-    /// Checks the `FlushIncomplete` that `incarnation` raised after a view, for an ordered message
-    /// of `sender`.
+    /// Checks a `FlushIncomplete` that `incarnation` raised after a view because it discarded an
+    /// ordered message of the removed member `sender`. The event is justified if another member
+    /// delivered a message of `sender` that `incarnation` did not.
     fn false_discard(
         &self,
         incarnation: Incarnation,
@@ -224,7 +230,8 @@ impl<'a> TailChecker<'a> {
             message.sender == sender && message.to.is_none() && message.ordered && !own.contains(m)
         };
         let holds = h.all_incarnations().any(|other| delivered_by(other).iter().any(missed));
-        // The discarded multicast may be one that is not recorded as a delivery.
+        // The discarded multicast may be one whose delivery the history does not record, such as an
+        // RPC or a map change. The event cannot be refuted if the sender may have sent one.
         let may_be_hidden = h.facts_of(sender).any(|(_, f)| match &f.event {
             EventKind::Sent(m) => missed(m) || h.message(*m).sync.is_some(),
             EventKind::RpcStarted(_)
@@ -242,7 +249,8 @@ impl<'a> TailChecker<'a> {
             })
     }
 
-    /// Returns whether one of `survivors` raised the event for a sequencer after `m` was sent.
+    /// Returns whether one of `survivors` raised `FlushIncomplete` for a departed sequencer after
+    /// `m` was sent, so that `m` may have been lost with that sequencer.
     fn lost_with_sequencer(&self, m: MessageId, survivors: [&Transition; 2]) -> bool {
         let since_sent = |q: &Transition| {
             self.sent.get(&m).is_some_and(|sent| *sent < q.at)
@@ -288,8 +296,8 @@ impl<'a> TailChecker<'a> {
         })
     }
 
-    /// Checks the `FlushIncomplete` of `p`, or counts whether one about `removed` would be
-    /// accepted.
+    /// Checks that the `FlushIncomplete` of `p` had a cause. If `p` has no such event, only records
+    /// in the statistics whether a limit would have excused one for the members in `removed`.
     fn false_event(
         &self,
         p: &Transition,
@@ -362,8 +370,9 @@ impl<'a> TailChecker<'a> {
         }
     }
 
-    /// Returns whether a survivor raised the event for the same member before an earlier view. That
-    /// decision is final.
+    /// Returns whether a survivor raised `FlushIncomplete` for the same departed member before an
+    /// earlier view. A tail that was declared incomplete stays incomplete, so `p` may repeat the
+    /// event.
     fn was_reported_before(
         &self,
         p: &Transition,
@@ -386,7 +395,8 @@ impl<'a> TailChecker<'a> {
         incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
-        // No view replaces a merged one (decision 041).
+        // A pending merged view is never superseded by a later view (decision 041). A survivor that
+        // was still waiting to install it therefore could not report for the next view in time.
         let still_merging = |q: &Transition| {
             incarnations.contains(&q.incarnation)
                 && q.to.id == p.from.id
@@ -398,8 +408,8 @@ impl<'a> TailChecker<'a> {
                 .any(|q| was_in_rival_view(self.h, q, p, incomplete))
     }
 
-    /// Returns the members of a merged view that `p` waited for and never installed, as far as they
-    /// are in its next view. `p` expects their reports too.
+    /// Returns the members that are both in the view that `p` installs and in a merged view that
+    /// `p` waited for but never installed. `p` expects tail reports from these members too.
     fn joined_by_skipped_merge(&self, p: &Transition) -> Vec<Incarnation> {
         let waited_for = |id: ViewId| {
             self.h.facts_of(p.incarnation).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
@@ -413,8 +423,8 @@ impl<'a> TailChecker<'a> {
         members.filter_map(|m| self.h.incarnation_of(*m)).collect()
     }
 
-    /// Returns whether the survivors' windows for a removed member may lack a common starting
-    /// point.
+    /// Returns whether the survivors may have begun to receive a removed member's multicasts at
+    /// different seqnos, in which case repair can fail although they delivered the same messages.
     fn lacks_common_start(
         &self,
         p: &Transition,
@@ -422,7 +432,8 @@ impl<'a> TailChecker<'a> {
         incarnations: &[Incarnation],
     ) -> bool {
         let h = self.h;
-        // The wait may have begun for another view, which this one has replaced.
+        // Find when the member began to wait for this particular view. `incomplete.since` may be
+        // earlier, because it includes the wait for a superseded view.
         let announced = h.facts_of(p.incarnation).find_map(|(_, f)| match f.event {
             EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => {
                 Some(f.at)
@@ -539,8 +550,9 @@ pub(super) fn was_unreachable(
     stopped || members.iter().any(departed) || link_outages(h).into_iter().any(is_between)
 }
 
-/// Returns the time at which any member began to wait for `view`, or `incarnation` for a view that
-/// it replaced.
+/// Returns the earliest time at which any member began to wait for `view`, or at which
+/// `incarnation` began to wait for an earlier pending view that `view` superseded. The trace step
+/// "frozen" marks the start of a wait.
 ///
 /// Only facts before `end` are considered. `entered` is the position at which `incarnation`
 /// installed its previous view.
@@ -566,8 +578,10 @@ pub(crate) fn any_flush_incomplete(h: &History) -> bool {
     h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
-/// Returns whether the survivor `q` had a view without `p`'s member while that member waited or,
-/// during a partition, followed another coordinator's view instead of the awaited one.
+/// Returns whether the survivor `q` was following a competing view while the member of `p` waited
+/// for its report. That is the case if:
+/// - `q` was in a view that does not contain that member, or
+/// - during a partition, `q` installed or waited for a view of another coordinator.
 fn was_in_rival_view(
     h: &History,
     q: Incarnation,
@@ -590,7 +604,8 @@ fn was_in_rival_view(
     };
     let views = h.views_of(q);
     let end_of = |i: usize| views.get(i + 1).map_or(Time(u64::MAX), |(at, _)| h.facts[*at].at);
-    // The awaited view may have been announced again, with a higher number.
+    // The awaited view may have been announced again with a higher number, so a competing view is
+    // recognized by its creator, not by its number.
     let is_rival = |v: ViewId| v.id > p.from.id.id && v.creator != p.to.id.creator;
     let waits_for_rival = h.facts_of(q).any(|(_, f)| {
         let EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) = f.event else {
@@ -666,7 +681,8 @@ fn was_lost_in_partition(
         .collect();
     let mut multicasts = BTreeSet::new();
     for f in before() {
-        // A large message may have been transmitted only in part.
+        // A multicast that the sender accepted counts even if no member delivered it, because a
+        // large message may have been transmitted only in part.
         if let EventKind::Resolved(m, OpResult::Sent) = f.event
             && h.message(m).to.is_none()
             && h.message(m).reliable

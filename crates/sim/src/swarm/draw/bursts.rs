@@ -13,7 +13,8 @@ impl ScheduleBuilder {
         let events = self.schedule.iter().filter(|(_, a)| !matches!(a, Action::Send(..)));
         let moments: Vec<Duration> = events.map(|(at, _)| *at).collect();
         for _ in 0..BURSTS {
-            // The burst is in flight during the event, or is sent during the resulting view change.
+            // Most bursts start between 3 ms before an event and 1 or 40 ms after it. They are thus
+            // in flight during the event, or are sent during the view change that it causes.
             let when = match self.rng.pick(&moments).copied() {
                 Some(at) if self.rng.chance(0.7) => {
                     let after = if self.rng.chance(0.5) { 1 } else { 40 };

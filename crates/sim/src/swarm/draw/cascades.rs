@@ -5,8 +5,9 @@ use crate::swarm::Profile;
 use rgroups_core::Duration;
 
 impl ScheduleBuilder {
-    /// Adds a burst of the kind of fault that `profile` has. Profiles without faults get only
-    /// leaves.
+    /// Adds several nearly simultaneous faults that suit `profile`: many one-way link failures for
+    /// the one-way, star and partition profiles, graceful leaves for the profiles without process
+    /// faults, and a mix of leaves and crashes for all others.
     pub(super) fn cascade(&mut self, profile: Profile) {
         match profile {
             Profile::OneWay | Profile::Star | Profile::Partition => self.many_one_way_cuts(),

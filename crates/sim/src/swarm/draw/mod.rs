@@ -33,7 +33,7 @@ pub struct Configuration {
     pub schedule: Vec<(Duration, Action)>,
     /// Size of the largest payload, in bytes.
     pub largest: usize,
-    /// Padding added to every state, in bytes.
+    /// Padding added to the application state in every state transfer, in bytes.
     pub padding: usize,
 }
 
@@ -99,12 +99,14 @@ pub struct Workload {
     pub until: Duration,
 }
 
-/// The names of the shared counters. There are enough that each has few operations with an unknown
-/// outcome, because every such operation doubles the linearizability search.
+/// The names of the shared counters. Each operation with an unknown outcome doubles the work of
+/// checking its counter for linearizability, so the operations are spread over eight counters to
+/// keep the number of such operations per counter small.
 pub(super) const COUNTERS: [&str; 8] =
     ["orders", "stock", "visits", "seats", "errors", "clicks", "cups", "doors"];
 
-/// Number of map keys, chosen for the same reason as the number of [`COUNTERS`].
+/// Number of map keys. As with [`COUNTERS`], spreading the operations over many keys keeps the
+/// linearizability check of each key cheap.
 pub(super) const KEYS: i32 = 12;
 
 /// The names of the distributed locks.
@@ -164,13 +166,16 @@ impl Configuration {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0006);
             padding = draw.states();
             if task.maps {
-                // A channel has one state. The map owns it, and does all fetching and providing.
+                // A channel transfers only one application state, and here that is the replicated
+                // map. The map requests and serves its own transfers, so the scheduled ones are
+                // removed.
                 draw.schedule
                     .retain(|(_, a)| !matches!(a, Action::Fetch(..) | Action::Provide(..)));
             }
             tuning.state_window = draw.rng.chance(0.5).then(|| draw.rng.between(10_000, 100_000));
             if tuning.state_window.is_none() {
-                // STATE_TRANSFER sends the state in a single message.
+                // Without STATE, STATE_TRANSFER sends the whole application state in a single
+                // message, so keep the padding below half of the flow control credit.
                 padding %= tuning.max_credits as usize / 2;
             }
         }
@@ -311,7 +316,8 @@ impl ScheduleBuilder {
             if self.rng.chance(0.05) {
                 message.sync = Some(self.sync());
             }
-            // Bursts fill windows and bundles, while single messages find them empty.
+            // Send some messages in bursts, to test full send windows and packets that bundle
+            // several messages. Isolated messages exercise neither.
             let burst = if self.rng.chance(0.1) { self.rng.between(2, 8) } else { 1 };
             for _ in 0..burst {
                 self.at(when, Action::Send(from.clone(), message.clone()));

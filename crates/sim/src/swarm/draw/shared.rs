@@ -76,8 +76,9 @@ impl ScheduleBuilder {
         }
         for _ in 0..FETCHES {
             let when = self.random_duration(Duration::from_secs(2), FAULTS_UNTIL);
-            // A state transfer holds back views, so it must end with the faults for the group to
-            // converge.
+            // A member delivers no views while its state transfer is pending. The timeout is
+            // therefore capped at the end of the fault phase, so that the group can converge
+            // afterwards.
             let timeout = self.random_duration(shortest, longest).min(FAULTS_UNTIL - when);
             let name = self.random_node();
             let from = self.rng.chance(0.3).then(|| self.random_node());
@@ -112,7 +113,8 @@ impl ScheduleBuilder {
                 _ => self.random_duration(Duration::from_millis(500), Duration::from_secs(15)),
             };
             let hold = match self.rng.below(20) {
-                // Longer than it takes to exclude the lock holder.
+                // Hold the lock for longer than failure detection takes, so that a member can be
+                // excluded from the group while it still holds the lock.
                 0 => self.random_duration(Duration::from_secs(8), Duration::from_secs(20)),
                 1..=3 => self.random_duration(Duration::from_secs(1), Duration::from_secs(8)),
                 _ => self.random_duration(Duration::ZERO, Duration::from_millis(800)),

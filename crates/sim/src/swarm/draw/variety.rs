@@ -4,9 +4,10 @@ use super::{Action, ScheduleBuilder};
 use crate::payload::{Kind, SMALLEST};
 use rgroups_core::wire::Flags;
 
-/// Largest payload in bytes. It bounds the cost of a seed.
+/// Maximum payload size in bytes. The limit keeps the running time of a seed short.
 const LARGEST: u64 = 200_000;
-/// Unreliable messages stay below every `FRAG2.frag_size`.
+/// Maximum size of an unreliable message, in bytes. Such a message must not be fragmented, so the
+/// limit is below every `FRAG2.frag_size` that a run can use.
 const LARGEST_UNRELIABLE: usize = 500;
 
 impl ScheduleBuilder {

@@ -84,7 +84,8 @@ const MAX_SUSPICION_BACKOFF: Duration = Duration::from_secs(30);
 pub struct FdSock2 {
     config: FdSock2Config,
     watch: Watch,
-    /// Searches in progress, for members to watch or verify.
+    /// Searches in progress. A search tries each monitor port of a member in turn, either to watch
+    /// the member or to check that it still listens.
     searches: Vec<Search>,
     /// The first suspicion of each suspected member, from any accuser. Contains only members of the
     /// view.
@@ -151,9 +152,10 @@ impl FdSock2 {
         }
     }
 
-    /// Returns the suspects directly to the right, and the first member after them. An open
-    /// connection is better evidence than another member's suspicion, so a watched member is never
-    /// skipped.
+    /// Returns the run of suspected members that directly follow this one in the view (wrapping
+    /// around), and the first member after them, which is the neighbour to watch. A suspect to
+    /// which this member has an open connection is not skipped, because the connection is better
+    /// evidence than another member's suspicion.
     fn ring(&self, group: &Group) -> (Vec<Uuid>, Option<Uuid>) {
         let Some(me) = group.rank(group.local).filter(|_| !self.leaving) else {
             return (Vec::new(), None);
@@ -166,8 +168,8 @@ impl FdSock2 {
         (skipped, neighbour)
     }
 
-    /// Watches the right-hand neighbour, and accuses the suspects in between: no other member does
-    /// once their accuser is gone.
+    /// Watches the right-hand neighbour, and accuses the suspects that were skipped to reach it.
+    /// Their original accuser may fail too, and no other member would then repeat the suspicion.
     fn update_neighbour(&mut self, cx: &mut Cx<'_>) {
         let (skipped, wanted) = self.ring(cx.group());
         if skipped.iter().any(|m| !self.accused.contains(m)) {
@@ -315,7 +317,8 @@ impl FdSock2 {
         self.pass_up(cx);
     }
 
-    /// Called whenever the suspects change or this member may have become the one to act on them.
+    /// Passes the suspects up the stack if this member would be coordinator without them. Called
+    /// whenever the suspects change or this member may have moved into that position.
     fn pass_up(&mut self, cx: &mut Cx<'_>) {
         self.suspect_events += u64::from(report_suspects(&self.suspects, cx));
     }
@@ -340,8 +343,9 @@ impl FdSock2 {
         }
     }
 
-    /// Probes the acting coordinator after a suspicion was repeated, which means that it has not
-    /// acted or that its view did not arrive.
+    /// Probes the acting coordinator (the first member that is not suspected) after a suspicion was
+    /// repeated. The repetition means that the coordinator has not excluded the suspect, or that
+    /// the view that does so did not arrive.
     ///
     /// The coordinator may have crashed with no member watching it: its left neighbour may be dead
     /// too, or the accuser may have a view without it that did not reach this member.
@@ -420,8 +424,8 @@ impl FdSock2 {
                 let listener = header.server.as_ref().and_then(Address::uuid);
                 let same_cluster =
                     header.cluster.as_ref().map(String::as_bytes) == Some(&cx.group().cluster[..]);
-                // The response identifies the listener, and so resolves every search that dialled
-                // it.
+                // The response names the member that listens at `peer`, so it is the outcome for
+                // every search that is waiting for a response from that address.
                 let waiting = self.searches.iter().filter(|s| s.awaiting && s.dialled == peer);
                 for (conn, member) in waiting.map(|s| (s.conn, s.member)).collect::<Vec<_>>() {
                     let is_wanted = listener == Some(member) && same_cluster;
@@ -545,7 +549,8 @@ impl Protocol for FdSock2 {
             }
             (Dir::Down, Event::Membership(MembershipEvent::Leaves(_))) => self.pass_up(cx),
             (Dir::Down, Event::Failure(FailureEvent::Verify(list))) => {
-                // These members are being verified above. Check whether they still listen.
+                // The verification layer above is probing these suspects. Check whether they still
+                // listen on a monitor port, so that it can stop waiting early if they do not.
                 for m in list {
                     let known = self
                         .searches
@@ -556,7 +561,9 @@ impl Protocol for FdSock2 {
                     }
                 }
             }
-            // Raised only if the coordinator is a JGroups member, which understands SUSPECT.
+            // GMS passes an exclusion down only if the coordinator is a JGroups member, which does
+            // not accept a leave request on behalf of another member. Report the members as
+            // suspects instead.
             (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
                 multicast(FdSock2Kind::Suspect, list.iter().copied(), cx);
             }

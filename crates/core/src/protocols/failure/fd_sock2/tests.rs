@@ -440,8 +440,9 @@ fn suspicion_persists_after_its_reporter_leaves() {
     }
 }
 
-/// Member 4 reports to 1 that 2 is dead. Member 3 should act but is dead too, and its left
-/// neighbour was 2.
+/// Member 4 reports to 1 that the coordinator, 2, is dead. Member 3 should take over and exclude 2,
+/// but is dead too. No member notices that, because 3 was watched only by 2, so 1 must probe 3
+/// itself when the report is repeated.
 #[test]
 fn repeated_suspicion_probes_acting_coordinator() {
     let mut s = member(&[2, 3, 1, 4]);

@@ -172,8 +172,9 @@ impl VerifySuspect2 {
     }
 
     fn check(&mut self, cx: &mut Cx<'_>) {
-        // A member whose leave is confirmed stops responding while the view without it is still
-        // pending.
+        // Drop the suspects that GMS has already removed in a view that is not installed yet. A
+        // member whose leave is confirmed stops responding at once, and must not be reported as
+        // failed.
         self.suspects
             .retain(|m, _| !cx.ask_above(|reply| Query::Removed(*m, reply)).unwrap_or(false));
         let now = cx.running_time();

@@ -106,7 +106,8 @@ fn the_digest_is_set_once_and_before_the_view() {
             _ => None,
         })
         .collect();
-    // The probe is below every layer, so it sees the view only on its way down.
+    // The test layer that records these events is at the bottom of the stack, so it sees the view
+    // only once, on its way down.
     assert_eq!(steps, ["digest", "view", "server"]);
 }
 

@@ -163,8 +163,9 @@ fn is_merging(c: &mut Cluster, m: u64) -> bool {
     }
 }
 
-/// The contributed view is outdated. A merged view built from it would merge members that are
-/// already together, and make them skip messages that they could still receive.
+/// A view change during a merge makes the view that the partition submitted to the merge leader
+/// outdated. A merged view built from it would merge members that are already together, and make
+/// them skip messages that they could still receive.
 #[test]
 fn new_view_cancels_merge() {
     let mut c = split(4, &[3, 4]);

@@ -81,8 +81,8 @@ fn view_without_its_sender_is_acknowledged_first() {
     assert_eq!(c.seen_by(3), [2, 3]);
 }
 
-/// The gap may hide a merge, and only the merged view specifies where the windows of members from
-/// other partitions start.
+/// A gap in the view numbers may mean that the member missed a merged view. Only that view
+/// specifies at which seqnos the receive windows for members from other partitions start.
 #[test]
 fn view_number_gap_triggers_view_request() {
     let mut c = Cluster::formed(2);
@@ -164,7 +164,8 @@ fn huge_view_number_is_rejected() {
     assert_eq!(c.view(2).id.id, 1);
 }
 
-/// The simulator must detect this disagreement.
+/// The `ViewSkipped` mutant (a deliberately injected bug) must leave the members with different
+/// views, so that the simulator has a disagreement to detect.
 #[cfg(feature = "mutants")]
 #[test]
 fn view_skipped_mutant_diverges() {

@@ -2,11 +2,14 @@
 //! purges messages that every member of the view has acknowledged, and blocks when its window is
 //! full.
 //!
-//! A joining member counts as having acknowledged the messages that were purged before it joined,
-//! and the sender purges nothing more until it acknowledges. Messages after the joining member's
-//! digest must still be available then. Between the digest and the view the coordinator withholds
-//! its acknowledgements, so no sender purges those messages. A sender that is unreachable for
-//! longer can purge them, and then instructs the joining member to skip them.
+//! When a sender installs a view with a new member, it treats the messages that it has already
+//! purged as acknowledged by that member, and purges nothing more until the member acknowledges.
+//! The new member starts receiving after the sequence numbers in the digest that the coordinator
+//! gave it, so all later messages must still be available. To ensure this, the coordinator
+//! withholds its own acknowledgements from the time it takes the digest until the view is
+//! installed, which keeps the senders from purging. A sender that remains unreachable after the
+//! coordinator has resumed can still purge such messages. It then instructs the new member to skip
+//! them.
 
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
@@ -83,7 +86,9 @@ impl Acks {
         (self.counts_consumption && cx.is_member(src)).then_some(Pool::Multicast)
     }
 
-    /// Returns the capacity that may be acknowledged in advance while a local operation is pending.
+    /// Returns the window capacity if an operation of the local application is pending. The
+    /// application cannot consume messages while it waits, so up to one window of them is
+    /// acknowledged before it is consumed.
     fn ahead(&self, cx: &Cx<'_>) -> Option<&Capacity> {
         cx.group().calls_pending.then_some(&self.capacity)
     }
@@ -92,7 +97,9 @@ impl Acks {
     fn blockers(&self, window: &Window, local: Uuid) -> Vec<Uuid> {
         let low = window.low();
         let behind = self.table.iter().filter(|(_, n)| **n <= low).map(|(m, _)| *m);
-        // If no member is behind, this member is retaining its messages for a view or a merge.
+        // This member is a blocker if it has not consumed its own messages. It is also named if no
+        // other member is behind, because it has then suspended purging for a view change or a
+        // merge.
         let own = self.own.ackable(window.delivered(), None) <= low || behind.clone().count() == 0;
         own.then_some(local).into_iter().chain(behind).collect()
     }
@@ -294,7 +301,8 @@ impl ReliableMulticast {
         match ev {
             Event::Stability(StabilityEvent::SuspendStable(reason, time)) => {
                 acks.suspensions.begin(*reason, cx.now + *time);
-                // The suspension may expire, which the tick detects.
+                // A suspension that is never resumed ends by timeout. Arm the periodic timer, which
+                // checks for that.
                 self.schedule.tick_later(cx);
             }
             Event::Stability(StabilityEvent::ResumeStable(reason)) => {

@@ -20,8 +20,8 @@ use alloc::vec::Vec;
 
 /// Timer for detecting the end of a burst and for the next announcement.
 pub(super) const ANNOUNCE: TimerKey = TimerKey(3);
-/// Number of announcements after a burst. One or two losses are repaired without waiting for
-/// stability.
+/// Number of announcements after a burst. With three, receivers detect a lost last message even if
+/// one or two announcements are lost too, without waiting for the next STABLE round.
 const ANNOUNCEMENTS: u32 = 3;
 
 /// The send window and its announcement state.
@@ -29,11 +29,13 @@ const ANNOUNCEMENTS: u32 = 3;
 pub(super) struct SendState {
     pub(super) window: Window,
     last_sent: Time,
-    /// The moving average of the time between multicasts. A steady sender needs no announcements.
+    /// The moving average of the time between multicasts. A burst counts as finished only after
+    /// twice this time, so a steady sender makes no announcements: its next message reveals any
+    /// loss.
     pause: Duration,
     announcing: Announcing,
-    /// The last sequence number that members are asked to confirm. It excludes GMS messages,
-    /// because views are acknowledged to GMS.
+    /// The last sequence number that members are asked to confirm. GMS messages do not advance it,
+    /// because GMS collects its own acknowledgements for views.
     to_confirm: i64,
     /// Whether the layers above have been notified that unstable messages fill the window.
     full: bool,
@@ -111,11 +113,12 @@ impl ReliableMulticast {
         }
     }
 
-    /// Returns the cost of the send window, in bytes.
+    /// Returns the memory cost of the send window, in bytes.
     ///
-    /// The minimum cost per message applies only if all members are rgroups members. JGroups
-    /// reports stability by payload volume alone, so small messages would fill the window long
-    /// before it reports.
+    /// Each message counts as at least `LEAST_COST` bytes, but only if all members are rgroups
+    /// members. A JGroups member sends its STABLE report after a given number of actual payload
+    /// bytes. With the minimum cost, small messages would fill the window and block the sender long
+    /// before that report is sent.
     fn own_cost(&self, group: &Group) -> u64 {
         let window = &self.own.window;
         let least = match group.members().iter().all(|m| capabilities::is_rgroups(*m)) {

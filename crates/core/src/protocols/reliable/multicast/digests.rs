@@ -54,7 +54,9 @@ impl ReliableMulticast {
             }
             Event::Stability(StabilityEvent::HighestSent(d)) => {
                 for (m, pair) in d.iter() {
-                    // A flush raises this event too, and can name a member that is being removed.
+                    // Restore the window of `m` if a pending view had excluded it, but not while
+                    // that view is still pending: a flush raises this event too, and can name a
+                    // member that the view removes.
                     if !self.repair.is_pending(cx.group()) {
                         self.restore_windows(&[m], cx);
                     }
@@ -63,8 +65,9 @@ impl ReliableMulticast {
                     self.schedule.watch(&sender.window.gaps, cx);
                 }
             }
-            // This STABLE result covers one subgroup. The others may start at the merge digest,
-            // which can be lower.
+            // Do not purge while a merged view is pending. This STABLE result covers only the local
+            // subgroup. Members of the other subgroups may start at the merge digest, which can be
+            // lower, and would then request the purged messages.
             Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {}
             Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
             Event::Stability(StabilityEvent::Stable(_)) => {}
@@ -101,7 +104,8 @@ impl ReliableMulticast {
         self.senders.insert(m, sender);
     }
 
-    /// Continues the stream of `sender` after `last`, unless it has advanced that far.
+    /// Skips the multicasts of `sender` up to `last` and delivers any that follow. Does nothing if
+    /// they have already been delivered up to `last`.
     pub(super) fn skip_to(&mut self, sender: Uuid, last: i64, cx: &mut Cx<'_>) {
         if self.senders.get(&sender).is_some_and(|s| last.wrapping_sub(s.window.delivered()) > 0) {
             self.set_window(sender, SeqnoPair { delivered: last, received: last }, cx);
@@ -172,10 +176,11 @@ impl ReliableMulticast {
         }
     }
 
-    /// Purges the messages that `d` reports as stable.
+    /// Purges the messages that the STABLE result `d` reports as delivered by all members.
     ///
-    /// Also marks as missing the messages that another member had received at the previous
-    /// stability. The delay of one round avoids requesting messages that are still in flight.
+    /// Also marks as missing any message that this member lacks although the previous STABLE result
+    /// showed that another member had received it. Using the previous result instead of `d` avoids
+    /// requesting messages that are still in flight.
     fn purge(&mut self, d: &Digest, cx: &mut Cx<'_>) {
         let local = cx.local();
         self.repair_stable();

@@ -71,8 +71,9 @@ impl Early {
 
 /// A bounded record of senders that are not members.
 ///
-/// It holds the highest sequence number dropped from each. Messages from former members are not
-/// recorded, because a new incarnation starts at 1.
+/// For a sender that may be about to join, it holds the highest sequence number among the dropped
+/// messages, so that they can be requested after the join. This is not done for a former member: if
+/// it joins again, its sequence numbers restart at 1, and the old ones would be requested in vain.
 #[derive(Debug, Default)]
 pub(super) struct NonMembers {
     highest: BTreeMap<Uuid, i64>,
@@ -114,9 +115,10 @@ impl NonMembers {
         self.former.iter().rev().copied()
     }
 
-    /// Returns where the window of a member that a merge brings back resumes. The digest may
-    /// predate the member's exclusion here, and messages delivered since then must not be delivered
-    /// again.
+    /// Returns the position at which to resume the window of `m`, a member that a merge brings
+    /// back. This is the merge digest's entry, or the local delivered mark if that is higher. The
+    /// digest may have been taken before this member excluded `m`, and messages delivered in
+    /// between must not be delivered again.
     pub(super) fn resumed(&self, m: Uuid, digest: SeqnoPair) -> SeqnoPair {
         match self.delivered_of(m).filter(|n| n.wrapping_sub(digest.delivered) > 0) {
             Some(delivered) => SeqnoPair { delivered, received: digest.received.max(delivered) },

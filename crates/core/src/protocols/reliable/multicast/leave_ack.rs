@@ -1,8 +1,9 @@
 //! Delivery confirmation for a leaving member (decision 048).
 //!
 //! Before it leaves, a member asks the others to confirm that they have delivered its last
-//! multicast. With total order, that multicast may be in the sequencer's stream. The request is
-//! repeated until it gets a response. JGroups members do not support it.
+//! multicast. With total order, the sequencer multicasts messages on this member's behalf, so the
+//! others are also asked to confirm the sequencer's multicasts. The request is repeated until it
+//! gets a response. JGroups members do not support it.
 
 use super::ReliableMulticast;
 use crate::stack::query::Outstanding;
@@ -34,7 +35,9 @@ impl ReliableMulticast {
     /// Sends or repeats the confirmation requests of a leaving member.
     pub(super) fn ask_to_confirm(&mut self, cx: &mut Cx<'_>) {
         let mut leave_ack = self.leave_ack.take().unwrap_or_else(|| self.unconfirmed_streams(cx));
-        // The removal of a sequencer settles the end of its stream, or raises an event.
+        // Stop waiting for the multicasts of a sequencer that has left the view. When it is
+        // removed, the surviving members either agree on its last multicasts, or the application is
+        // notified that they could not.
         leave_ack.0.retain(|stream, _| stream.is_none_or(|m| cx.is_member(m)));
         for (stream, Unconfirmed { last, awaited }) in &mut leave_ack.0 {
             awaited.retain(|m| cx.is_member(*m));

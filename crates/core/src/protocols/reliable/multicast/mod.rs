@@ -66,10 +66,11 @@ pub struct ReliableMulticast {
     phase: Phase,
     /// The last known sequence numbers of future and former members.
     non_members: NonMembers,
-    /// Per sender, the highest sequence number that any member had received at the last stability.
+    /// Per sender, the highest sequence number that any member had received, according to the last
+    /// STABLE result.
     stable_received: BTreeMap<Uuid, i64>,
-    /// If the installed view is a merge, the sequence numbers after which the streams of the other
-    /// subgroups resumed.
+    /// If the installed view is a merged view, the sequence number per sender after which delivery
+    /// of its multicasts resumed.
     merged_at: BTreeMap<Uuid, i64>,
     /// The recent retransmissions by multicast.
     resent: Resent,
@@ -155,8 +156,8 @@ impl ReliableMulticast {
         }
     }
 
-    /// Discards all state of the previous incarnation. Otherwise peers would wait for messages that
-    /// no longer exist.
+    /// Discards all state of this member's previous incarnation, so that sequence numbers restart
+    /// at 1. If they continued, peers would wait for earlier messages that no longer exist.
     fn reset(&mut self, cx: &mut Cx<'_>) {
         self.schedule.reset(cx);
         cx.disarm(ANNOUNCE);

@@ -29,8 +29,8 @@ impl ReliableMulticast {
         let received = &mut self.counters.received;
         // Whether the batch contains a synchronous message, whose sender waits for it.
         let mut awaited = false;
-        // During a synchronous view change, the messages to deliver before the view are not known
-        // yet.
+        // During a synchronous view change, received multicasts are buffered instead of delivered,
+        // because the members have not yet agreed on which of them to deliver before the new view.
         let multicasts_held = self.repair.are_multicasts_held();
         #[cfg(feature = "mutants")]
         let multicasts_held =

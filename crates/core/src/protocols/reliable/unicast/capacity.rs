@@ -45,8 +45,9 @@ impl Bounds {
             cx.ask_above(|reply| Query::Credits(Pool::Unicast, reply)).is_none();
     }
 
-    /// Returns the flow control pool that messages from `src` are charged to. Messages from
-    /// non-members have none: they are held below the application, under a separate limit.
+    /// Returns the flow control pool that messages from `src` are charged to. Returns `None` if a
+    /// flow control layer above tracks consumption, or if `src` is not a member. A layer above
+    /// holds messages from non-members back from the application, and limits them separately.
     fn pool(&self, src: Uuid, cx: &Cx<'_>) -> Option<Pool> {
         (self.counts_consumption && cx.is_member(src)).then_some(Pool::Unicast)
     }
@@ -67,7 +68,8 @@ impl Bounds {
     }
 }
 
-/// Interval at which a blocked JGroups sender is granted one more message.
+/// Interval at which one unconsumed message of a blocked JGroups sender is acknowledged, so that
+/// the sender does not time out and remove the connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the members that can block messages to `peer`, which is only `peer` itself.
@@ -103,8 +105,9 @@ impl ReliableUnicast {
 
     /// Sends the queued messages to `peer` that fit into its window.
     pub(super) fn send_queued(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        // Messages to this member are counted only when they loop back, so track them here until
-        // then.
+        // Messages that this member sends to itself count against the limit only when they loop
+        // back. `looping` holds the number and bytes of those sent by this loop, so that it does
+        // not exceed the limit in the meantime.
         let mut looping = (0, 0);
         loop {
             let Some(bounds) = &self.bounds else { return };

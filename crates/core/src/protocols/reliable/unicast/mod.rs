@@ -60,10 +60,11 @@ pub struct ReliableUnicast {
     /// Messages that arrived before the first message of their connection.
     early_messages: EarlyMessages,
     view: Option<Arc<View>>,
-    /// Survives a restart, so that a new incarnation does not reuse the id of an old connection.
+    /// The id of the next outgoing connection. It is kept when the layer restarts, so that a new
+    /// incarnation does not reuse the id of an old connection.
     next_conn_id: i16,
-    /// Survives a restart, because peers ignore acknowledgements with an older timestamp than the
-    /// last one.
+    /// The last timestamp (a counter) sent in an ACK or SEND_FIRST_SEQNO. It is kept when the layer
+    /// restarts, because peers ignore acknowledgements with an older timestamp than the last one.
     last_stamp: i32,
     /// The timers for retransmission requests and acknowledgements.
     schedule: Schedule,
@@ -202,9 +203,10 @@ impl ReliableUnicast {
     fn install(&mut self, v: &Arc<View>, now: Time) {
         let left =
             |m: &Uuid| !v.contains(*m) && self.view.as_ref().is_some_and(|old| old.contains(*m));
-        // Unacknowledged messages to a member are dropped when it leaves, so that a merge cannot
-        // revive them. Later messages to it open a new connection. If the response to a LEAVE_REQ
-        // is lost, the leaving member repeats its request.
+        // Unacknowledged messages to a member are dropped when it leaves, so that they are not
+        // retransmitted if a merge brings it back. Later messages to it open a new connection. This
+        // may drop the response to its LEAVE_REQ, which is safe because a leaving member repeats
+        // that request.
         let mut given_up = 0;
         self.sends.retain(|m, conn| {
             let over = left(m) && conn.is_busy();

@@ -38,8 +38,8 @@ pub(super) struct ReceiveConnection {
 }
 
 impl ReceiveConnection {
-    /// Returns whether an acknowledgement is pending. With bounded windows, the arrival of messages
-    /// alone does not require one.
+    /// Returns whether an acknowledgement is pending. With `bounded` windows (UNICAST4), messages
+    /// are acknowledged on consumption, so their arrival alone does not make one pending.
     fn has_pending_ack(&self, upto: i64, bounded: bool) -> bool {
         self.intake.is_ack_pending(upto) || (!bounded && self.unacknowledged > 0)
     }
@@ -54,7 +54,8 @@ impl ReceiveConnection {
 }
 
 /// Payload bytes after which an acknowledgement is sent immediately, regardless of the message
-/// count. The sender retains unacknowledged messages in addition to its credit.
+/// count. This bounds the sender's memory: it retains messages until they are acknowledged, even if
+/// flow control has already returned their credit.
 const ACK_BYTES: u64 = 32_000;
 /// Overhead per buffered message, in bytes, when computing the capacity of the layers above.
 const PER_MESSAGE: u64 = 128;
@@ -161,8 +162,9 @@ impl ReliableUnicast {
         }
     }
 
-    /// Returns the capacity of the layers above for `peer`, minus the messages buffered in this
-    /// layer.
+    /// Returns how many more bytes may be accepted from `peer`. The layers above hold messages from
+    /// a non-member until a view contains it, and have limited capacity for them. Messages still
+    /// buffered in this layer count against that capacity.
     fn hold_capacity(&self, peer: Uuid, cx: &Cx<'_>) -> HoldBudget {
         if cx.is_member(peer) {
             return HoldBudget::Unlimited;
@@ -450,8 +452,9 @@ impl ReliableUnicast {
         let over: Vec<Uuid> = self
             .receives
             .iter()
-            // Otherwise the sender would reopen the connection with messages that were already
-            // delivered.
+            // Keep connections with unconsumed messages. Those messages are delivered but not
+            // acknowledged, so the sender would retransmit them on a reopened connection, and they
+            // would be delivered twice.
             .filter(|(_, c)| c.intake.unconsumed() == 0)
             .filter(|(_, c)| self.is_expired(c.state, c.used_at, idle, now))
             .map(|(m, _)| *m)

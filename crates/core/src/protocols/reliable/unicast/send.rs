@@ -31,7 +31,8 @@ pub(super) struct SendConnection {
     pub(super) window: Window,
     pub(super) state: ConnectionState,
     conn_id: i16,
-    /// Unacknowledged synchronous sends. Tracked only for JGroups peers, which may not run RSVP.
+    /// Unacknowledged synchronous sends. Tracked only for JGroups peers: they may not run RSVP, so
+    /// this layer's acknowledgement is reported to RSVP as the confirmation of receipt.
     syncs: OwnSyncs,
     /// The sent fragments of messages that are not completely sent, for resending after a merge.
     pub(super) unfinished: Unfinished,
@@ -46,7 +47,7 @@ pub(super) struct SendConnection {
     /// The remaining entries of [`PROBES`]. A probe requests an acknowledgement without
     /// retransmitting a message.
     probes: &'static [Duration],
-    /// The sequence number whose acknowledgement a leave waits for.
+    /// If this member is leaving, the sequence number that the peer must acknowledge first.
     awaited: Option<i64>,
 }
 
@@ -78,7 +79,8 @@ impl SendConnection {
         self.has_unacknowledged() || !self.unfinished.is_empty()
     }
 
-    /// Returns the number of messages that a leave still waits for.
+    /// Returns the number of messages that the peer must still acknowledge before this member
+    /// leaves.
     fn unconfirmed(&self) -> u64 {
         self.awaited.map_or(0, |n| n.wrapping_sub(self.window.low()).max(0) as u64)
     }
@@ -88,10 +90,11 @@ impl SendConnection {
     }
 
     /// Returns whether the acknowledgement of the last message is overdue. A receiver acknowledges
-    /// within one round.
+    /// within one round, so the acknowledgement is overdue after one and a half.
     ///
-    /// If more than `threshold` messages are unacknowledged and the window is advancing, they are
-    /// in flight on a slow link: the receiver would otherwise have acknowledged them immediately.
+    /// It is not overdue if more than `threshold` messages are unacknowledged and the window has
+    /// advanced since the previous round. A receiver that had that many messages would have
+    /// acknowledged them immediately, so they must still be in flight on a slow link.
     fn is_overdue(&mut self, now: Time, interval: Duration, threshold: u32) -> bool {
         let low = self.window.low();
         let moved = core::mem::replace(&mut self.mark, low) != low;

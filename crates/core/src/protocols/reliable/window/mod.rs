@@ -144,7 +144,8 @@ impl Window {
         if !matches!(self.slots.get(seqno), None | Some(Slot::Empty)) {
             return Err(DropReason::Duplicate);
         }
-        // An empty window accepts one message of any size.
+        // The byte limit does not apply to the next message in order, or if no message awaits
+        // delivery. A message larger than the limit can therefore still be accepted.
         let full = ahead > 1 && self.held > 0 && self.held + least_cost(length) > self.limits.held;
         if full || ahead > MAX_AHEAD { Err(DropReason::OverLimit) } else { Ok(ahead) }
     }
@@ -265,9 +266,9 @@ impl Window {
         numbers().all(|n| self.mark_delivered(n))
     }
 
-    /// Imports the messages beyond this window's start that the replaced window `old` has
-    /// delivered, so that they are not delivered twice. Messages that `old` had only buffered are
-    /// requested again.
+    /// Copies from the replaced window `old` the record of the messages that it has delivered
+    /// beyond this window's start, so that they are not delivered twice. Messages that `old` had
+    /// only buffered are marked as missing and requested again.
     pub(crate) fn take_over(&mut self, mut old: Window, now: Time) {
         let mut seqno = self.delivered.wrapping_add(1);
         while old.received.wrapping_sub(seqno) >= 0 && !old.slots.is_empty() {

@@ -1,11 +1,12 @@
 //! The sequence numbers at which each sender's multicasts in a synchronous merged view begin
-//! (decision 059).
+//! (decision 059). A view is *synchronous* if its members agree on the messages to deliver before
+//! it.
 //!
-//! The merge digest is collected before the members stop sending, so it also admits multicasts that
-//! their senders' subgroup delivers before the merged view. Members that a merge reunites therefore
-//! exchange the last sequence number that they used before it (their *boundary*), and their
-//! windows start there. A view is *synchronous* if its members agree on the messages to deliver
-//! before it.
+//! The merge digest is collected before the members stop sending. A window that started at the
+//! digest would therefore deliver, in the merged view, multicasts that the sender's own subgroup
+//! delivered before that view. To prevent this, the members that a merge reunites exchange the last
+//! sequence number that each used before the merged view (its *boundary*), and start their windows
+//! for each other there.
 
 use super::super::ReliableMulticast;
 use super::payload;
@@ -75,7 +76,8 @@ impl ReliableMulticast {
     }
 
     /// Handles a boundary from `src`. A request that arrives before this member has accepted the
-    /// view is dropped, because this member's own request will carry its boundary.
+    /// view is dropped. `src` still learns this member's boundary, because this member includes it
+    /// in the request that it sends after accepting the view.
     pub(super) fn receive_boundary(
         &mut self,
         src: Uuid,

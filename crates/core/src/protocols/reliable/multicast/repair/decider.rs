@@ -46,7 +46,8 @@ impl ReliableMulticast {
             false => Reporters::Some,
         };
         let repairs = capabilities::repairs_tails(local);
-        // An existing local decision is final, regardless of the decisions of another subgroup.
+        // Compute cuts only for the senders that this member has not decided yet. An existing local
+        // decision is final, even if another subgroup decided differently.
         let cuts = own.windows.iter().filter(|w| w.cut.is_none()).filter_map(|w| {
             let others = for_view().filter_map(|(_, (_, r))| r.of(w.of));
             let holdings: Vec<&Holding> = core::iter::once(w).chain(others).collect();
@@ -103,7 +104,7 @@ impl ReliableMulticast {
     fn missing(&self) -> BTreeMap<Uuid, Vec<i64>> {
         let lacking = |(of, cut): &(Uuid, Cut)| {
             let window = &self.repair.frozen.get(of)?.sender.window;
-            let numbers: Vec<i64> = decision::lacking_here(window, cut).collect();
+            let numbers: Vec<i64> = decision::missing_from_window(window, cut).collect();
             (!numbers.is_empty()).then_some((*of, numbers))
         };
         self.planned().iter().filter_map(lacking).collect()
@@ -120,7 +121,9 @@ impl ReliableMulticast {
     pub(super) fn has_all_planned(&self) -> bool {
         self.planned().iter().all(|(of, cut)| {
             let frozen = self.repair.frozen.get(of);
-            frozen.is_none_or(|f| decision::lacking_here(&f.sender.window, cut).next().is_none())
+            frozen.is_none_or(|f| {
+                decision::missing_from_window(&f.sender.window, cut).next().is_none()
+            })
         })
     }
 
@@ -135,8 +138,8 @@ impl ReliableMulticast {
     /// Applies the planned cuts, unless a synchronous view change still awaits survivors' messages.
     pub(super) fn decide(&mut self, cx: &mut Cx<'_>) {
         if !self.has_all_of_survivors() {
-            // The missing messages have been requested, and the arrival of the last one calls this
-            // again.
+            // The missing messages have been requested. This function is called again when the last
+            // one arrives.
             return;
         }
         let cuts = self.planned().to_vec();

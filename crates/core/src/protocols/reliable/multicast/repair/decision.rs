@@ -11,7 +11,8 @@ use crate::Uuid;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// Maximum number of sequence numbers examined in one step. The rest follow in the next step.
+/// Maximum number of sequence numbers that one call examines. Any further ones are handled when the
+/// request or report is repeated.
 const MAX_PER_STEP: usize = 8192;
 
 /// Which surviving members reported before a decision.
@@ -48,17 +49,18 @@ pub(super) fn cut(holdings: &[&Holding], reporters: Reporters) -> Option<Cut> {
     let ahead = ahead.into_iter().map(|n| upto.wrapping_add(n)).collect();
     let certain = match reporters {
         Reporters::All => true,
-        // A joining member's window starts at a position that some member had reached, possibly a
-        // JGroups member.
+        // A joining member's window starts at a sequence number that some member had delivered. If
+        // that start is above the cut, a JGroups member, which does not report, may have delivered
+        // more than the cut, so the cut is uncertain.
         Reporters::AllRgroups => !holdings.iter().any(|h| after(h.low, upto)),
         Reporters::Some => false,
     };
     Some(Cut { upto, ahead, certain })
 }
 
-/// Decides for members that retain no messages. Returns an earlier decision, or else the messages
-/// that the first member has delivered. The cut is certain if all members delivered the same
-/// messages.
+/// Decides for members that retain no delivered messages (NAKACK4), and so can only compare their
+/// deliveries. Returns an earlier decision, or else the messages delivered according to the first
+/// entry of `holdings`. The cut is certain if all members delivered the same messages.
 pub(super) fn comparison(holdings: &[&Holding], reporters: Reporters) -> Option<Cut> {
     let first = holdings.first()?;
     let own = Cut {
@@ -79,9 +81,9 @@ impl Holding {
 
     /// Returns the sequence number up to which this member can supply the messages after `n`.
     ///
-    /// Returns `None` if its window starts beyond `n`, because it joined later and has none of the
-    /// earlier messages. Stability also moves the start of a window, but then all members have
-    /// reached that point.
+    /// Returns `None` if the member lacks message `n + 1`. That includes a member whose window
+    /// starts beyond `n` because it joined later. Purging stable messages also moves the start of a
+    /// window, but never beyond `n`, because all members have delivered the purged messages.
     fn beyond(&self, n: i64) -> Option<i64> {
         let next = n.wrapping_add(1);
         let delivered = after(self.delivered, n) && !after(self.low, n);

@@ -65,8 +65,8 @@ const MISSES_VIEW: Duration = Duration::from_millis(200);
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of successive deciders.
 const MAX_DECIDERS: usize = 3;
-/// How long a member that retains no messages remembers a decision. Without stability, it cannot
-/// know when the last request has arrived.
+/// How long a member that retains no messages (NAKACK4) remembers a decision. It gets no STABLE
+/// results, so it cannot know when all survivors have the decision, and uses this timeout instead.
 const DECISION_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum number of remembered views for which a decision is valid.
 const MAX_VIEWS: usize = 64;
@@ -127,7 +127,8 @@ struct ActiveRepair {
     /// The members that a merge brings back. They may have delivered more or fewer messages than
     /// the survivors.
     reunited: Vec<Uuid>,
-    /// Members that joined with a view that this member skips, and have multicast since.
+    /// Members that joined in a view that this member never installed, and from which a multicast
+    /// has since arrived.
     early_joiners: Vec<Uuid>,
     /// Whether JGroups members survive too. Their deliveries are unknown.
     foreign: bool,
@@ -142,7 +143,8 @@ struct ActiveRepair {
     reported_at: Option<Time>,
     /// The first message that was missing when the last decision arrived.
     lacked: Option<(Uuid, i64)>,
-    /// How many decisions arrived with the same message missing as before.
+    /// Number of times that a decision arrived while the first missing message was still `lacked`,
+    /// that is, without progress. If it is nonzero, other survivors are asked for the messages too.
     stuck: usize,
 }
 
@@ -340,7 +342,8 @@ impl ReliableMulticast {
         cx.trace(|| Trace::TailRepair { view: view.id, step: "frozen" });
         match timeout {
             Some(_) => self.repair.gate.close(),
-            // An ordinary view may be replacing a pending synchronous one.
+            // This view is not synchronous, but it may replace a pending synchronous view for which
+            // multicasts were held back. Release them.
             None => self.release_held_multicasts(cx),
         }
         self.proceed(cx);
@@ -378,8 +381,9 @@ impl ReliableMulticast {
                 continue;
             }
             let window = &mut frozen.sender.window;
-            // If only JGroups members received a sequencer's message, they do not forward it again,
-            // even though they survive.
+            // If the departed member was the sequencer and JGroups members survive, the outcome is
+            // uncertain. They may have received ordered messages that no rgroups member has, and
+            // they do not forward those messages again to the new sequencer.
             let ordered = cx.ask_above(|reply| Query::Sequencer(reply)) == Some(Some(*of));
             let (own, repairs) =
                 (window.holding(*of, None), capabilities::repairs_tails(cx.local()));
@@ -393,17 +397,20 @@ impl ReliableMulticast {
             frozen.cut = Some(cut.clone());
             match repairs {
                 true => self.counters.received += deliver_cut(*of, window, cut, cx),
-                // Messages behind a gap can no longer be delivered.
+                // Without retained messages, gaps cannot be filled. Discard the messages that are
+                // buffered behind a gap, because they can never be delivered.
                 false => *window = super::Window::new(own.delivered, self.settings.limits),
             }
         }
-        // The deliveries of another subgroup are never known. Any other uncertainty is among the
-        // survivors.
+        // In a synchronous view change, an uncertain cut for an excluded member means that the
+        // survivors may disagree, so the view is not reported as agreed. A merge is exempt: there,
+        // cuts are uncertain anyway, because the deliveries of the other subgroups are never known.
         consistent &= unknown.is_empty() || run.synchrony.is_none() || !run.reunited.is_empty();
         consistent &= self.starts_at_boundaries(run.view.id);
         let agreed = self.deliver_survivor_cuts(&mut run, cx) && consistent;
         for m in run.reunited_to_decide() {
-            // The sender is a member again. Its frozen window stays for late reports.
+            // The merge makes this sender a member again, so it gets a normal window. The frozen
+            // window is retained too, to answer survivors that report late.
             if let Some(frozen) = self.repair.frozen.get(m) {
                 self.senders.insert(*m, frozen.sender.clone());
             }

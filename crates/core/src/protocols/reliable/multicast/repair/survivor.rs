@@ -51,8 +51,9 @@ impl ReliableMulticast {
     /// Handles a report. A report for the pending view counts if this member is the decider. A
     /// report for an installed view is answered, and one for an unknown view is stored.
     ///
-    /// Only the timer declares a member unresponsive: after this process was paused, the awaited
-    /// report may still be in the input queue.
+    /// This function starts the decision only if all reports have arrived, even if the timeout has
+    /// expired. Giving up on a member is left to the timer, because after a pause of this process
+    /// the awaited report may still be in the input queue.
     fn receive_report(&mut self, src: Uuid, view: ViewId, report: Report, cx: &mut Cx<'_>) {
         self.repair.reports.insert(src, (view, report));
         let local = cx.local();
@@ -92,9 +93,11 @@ impl ReliableMulticast {
         }
         for theirs in report.windows.iter().filter(|w| w.cut.is_none()) {
             let Some(frozen) = self.repair.frozen.get(&theirs.of) else {
-                // The sender joined and left in views that this member skipped. Normally another
-                // survivor decides. In a synchronous change none does, so each member keeps the
-                // messages it has and the cut is marked uncertain.
+                // This member has no window for the sender, which joined and left in views that
+                // this member never installed. Normally it leaves the report unanswered, and the
+                // next survivor takes over as the decider. A synchronous view change has no
+                // replacement decider, so the reply tells the reporting member to deliver the
+                // messages it has, with the cut marked uncertain.
                 let alone =
                     report.own.as_ref().and_then(|_| decision::cut(&[theirs], Reporters::Some));
                 let Some(cut) = alone else { return };
@@ -126,13 +129,15 @@ impl ReliableMulticast {
         let Some(run) = waits.filter(|_| src != cx.local()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        // The other survivors were asked only for messages, not for the decision.
+        // Once `ask_others_if_stuck` has sent reports to other survivors, they reply with decisions
+        // too. Only their messages were wanted, so ignore a decision that is not from the decider.
         if run.stuck > 0 && run.decider(cx.local(), cx.now) != Some(src) {
             return;
         }
         let synchronous = run.synchrony.is_some();
-        // Any remaining messages come in response to the next report, which is sent immediately if
-        // this response made progress.
+        // A response may carry only some of the missing messages. The rest come in response to the
+        // next report, which is sent immediately if this response made progress and the last report
+        // is not too recent.
         let may_report_again = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
         let lacked = run.lacked;
         let own = self.repair.own_report();

@@ -100,8 +100,10 @@ impl super::Repair {
         }
     }
 
-    /// Invalidates the waiting multicasts that were ordered for the view that has ended. This
-    /// cannot wait until the gate opens: by then SEQUENCER has added messages of the new view.
+    /// Marks as void the held-back multicasts that this member ordered as the sequencer, if the new
+    /// view has replaced it as the sequencer or reunited it with their author. This must happen
+    /// when the view is installed: by the time the gate opens, SEQUENCER has added messages of the
+    /// new view, which must stay valid.
     pub(in super::super) fn void_held_back(&mut self, cx: &Cx<'_>) {
         if let Gate::Closed(waiting) = &mut self.gate {
             waiting.iter_mut().for_each(|msg| void_if_sequencer_replaced(msg, cx));
@@ -224,7 +226,7 @@ impl ReliableMulticast {
     fn incomplete(&self) -> Vec<Uuid> {
         let lacks = |(m, cut): &&(Uuid, Cut)| {
             let window = self.senders.get(m).map(|s| &s.window);
-            window.is_some_and(|w| decision::lacking_here(w, cut).next().is_some())
+            window.is_some_and(|w| decision::missing_from_window(w, cut).next().is_some())
         };
         self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
     }
@@ -267,7 +269,9 @@ impl ReliableMulticast {
         if cx.now >= synchrony.until {
             return self.decide_alone(cx);
         }
-        // The decider reports unresponsive members first, because it creates the replacement view.
+        // The decider reports unresponsive members to GMS after one timeout, and the other
+        // survivors only after two. The decider goes first because it creates the view that
+        // replaces this one.
         let decides = run.rank(local) == 0;
         if waited >= if decides { timeout } else { timeout * 2 } {
             let decider = run.survivors.first().copied();
@@ -301,12 +305,14 @@ impl ReliableMulticast {
             agreed &= sender.window.delivered() == cut.upto;
         }
         self.deliver_lost_loopback(cx);
-        // This member needs no cut of its own. If it has none, it has no fellow survivors, because
-        // they would have waited for it.
+        // The agreement is complete if every other survivor has a cut. This member needs no cut of
+        // its own: other survivors would have waited for its report, so the cut can be absent only
+        // if there are none.
         let local = cx.local();
         let all = run.survivors.iter().all(|m| *m == local || cuts.iter().any(|(of, _)| of == m));
-        // A member that joined with a skipped view has multicast in it. The others deliver those
-        // messages before this view, which is not possible here.
+        // Detect a member that joined in a view that this member never installed, and multicast in
+        // that view. The other survivors deliver those messages before the pending view. This
+        // member cannot, because the sender is not in its current view, so it reports no agreement.
         let skipped_messages =
             cuts.iter().any(|(m, cut)| run.view.contains(*m) && !cx.is_member(*m) && cut.upto != 0);
         let of_survivors = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));

@@ -306,7 +306,8 @@ fn pending_operation_acknowledges_one_window_in_advance() {
     }
     b.run(ROUND * 2);
     assert!(acks(&b.sent()).iter().all(|n| *n == 8), "one window and no more");
-    // Consumption first pays off the messages that were acknowledged in advance.
+    // Messages 1 to 8 were acknowledged before they were consumed, so consuming them causes no new
+    // acknowledgement.
     b.stack.inject_change(crate::GroupChange::CallsPending(false));
     let all = take_receipts(&mut b);
     consume(&mut b, all[..8].to_vec());
