@@ -49,7 +49,7 @@ fn action(verb: MapVerb, words: &[String]) -> Result<Action, Failure> {
         (MapVerb::Get | MapVerb::Del, Err(_)) => Err(Failure::usage("get and del take one KEY")),
         (MapVerb::Put, _) => Err(Failure::usage("`put` requires two arguments, KEY and VALUE")),
         (MapVerb::List | MapVerb::Watch, _) => {
-            Err(Failure::usage("list and watch take no KEY or VALUE"))
+            Err(Failure::usage("`list` and `watch` take no arguments"))
         }
     }
 }

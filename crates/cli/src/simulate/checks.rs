@@ -11,9 +11,12 @@ use std::path::Path;
 
 /// Reads the file given to `--floors`.
 pub(super) fn floors(file: &Path) -> Result<Floors, Failure> {
-    let text = std::fs::read_to_string(file)
-        .map_err(|e| Failure::run(format!("cannot read {}: {e}", file.display())))?;
-    text.parse().map_err(|e| Failure::usage(format!("cannot parse {}: {e}", file.display())))
+    let text = std::fs::read_to_string(file).map_err(|exempted_cases| {
+        Failure::run(format!("cannot read {}: {exempted_cases}", file.display()))
+    })?;
+    text.parse().map_err(|exempted_cases| {
+        Failure::usage(format!("cannot parse {}: {exempted_cases}", file.display()))
+    })
 }
 
 /// Prints the counts and the floors that were missed. Returns whether all floors were reached.
@@ -33,15 +36,28 @@ pub(super) fn report(tally: &Tally, floors: Option<&Floors>, json: bool) -> bool
 }
 
 fn object(counts: &Counts) -> Value {
-    let limits = counts.limits.iter();
-    let limits: Value =
-        limits.map(|(l, e)| (l.anchor(), json!({"cases": e.cases, "needed": e.needed}))).collect();
-    json!({"checked": counts.checked, "exempted": counts.exempted(), "limits": limits})
+    let exemptions = counts.exemptions.iter();
+    let exemptions: Value = exemptions
+        .map(|(exemption, exempted_cases)| {
+            (
+                exemption.anchor(),
+                json!({"cases": exempted_cases.cases, "needed": exempted_cases.needed}),
+            )
+        })
+        .collect();
+    json!({"checked": counts.checked, "exempted": counts.exempted(), "limits": exemptions})
 }
 
 fn row(invariant: &str, counts: &Counts) -> String {
-    let limits: Vec<String> =
-        counts.limits.iter().map(|(l, e)| format!("{l} {}/{}", e.needed, e.cases)).collect();
+    let exemptions: Vec<String> = counts
+        .exemptions
+        .iter()
+        .map(|(exemption, exempted_cases)| {
+            format!("{exemption} {}/{}", exempted_cases.needed, exempted_cases.cases)
+        })
+        .collect();
     let (checked, exempted) = (counts.checked, counts.exempted());
-    format!("{invariant:<10}{checked:>11}{exempted:>11}  {}", limits.join(", ")).trim_end().into()
+    format!("{invariant:<10}{checked:>11}{exempted:>11}  {}", exemptions.join(", "))
+        .trim_end()
+        .into()
 }

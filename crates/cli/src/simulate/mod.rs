@@ -9,7 +9,7 @@ mod shrink;
 use crate::args::{SimAction, SimArgs, SimShape};
 use crate::failure::Failure;
 use crate::output;
-use rgroups_sim::explore::{Exploration, Limits, Situation, Victim};
+use rgroups_sim::explore::{Exploration, Limits, Scenario, Victim};
 use rgroups_sim::swarm::{Feature, Generator, Outcome, Profile, Selection, Tasks};
 use rgroups_sim::{explore, script, swarm};
 use serde_json::json;
@@ -56,7 +56,7 @@ pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
                 )));
             }
             let (losses, crashes, late) = (*losses, *crashes, *late);
-            let limits = Limits { losses, crashes, late, at_most: *at_most };
+            let limits = Limits { losses, crashes, delays: late, max_states: *at_most };
             explore(&cases(gone.as_deref())?, &limits, json)
         }
         SimAction::Script { file } => run_script(file, json),
@@ -204,7 +204,7 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
     for (victim, name) in cases {
         let began = Instant::now();
         let mut last_report = began;
-        let found = explore::explore(&Situation::new(*victim), limits, &mut |f: &Exploration| {
+        let found = explore::explore(&Scenario::new(*victim), limits, &mut |f: &Exploration| {
             if last_report.elapsed() >= PROGRESS_INTERVAL {
                 last_report = Instant::now();
                 let seconds = began.elapsed().as_secs_f64();
@@ -214,12 +214,12 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
                     f.states,
                     f.runs,
                     f.longest,
-                    f.open,
+                    f.untried_choices,
                     f.node_states,
                 );
             }
         });
-        passed &= found.broken == 0;
+        passed &= found.violating_runs == 0;
         for f in &found.findings {
             for v in &f.violations {
                 output::line(&format!("{name}: {v}"));
@@ -237,7 +237,8 @@ fn report_explored(name: &str, found: &Exploration, seconds: f64, json: bool) {
             "explored",
             json!({
                 "gone": name, "states": found.states, "runs": found.runs,
-                "unknown": found.unknown, "broken": found.broken, "outcomes": found.outcomes,
+                "unknown": found.agreement_unknown_runs, "broken": found.violating_runs,
+                "outcomes": found.outcomes,
                 "steps": found.steps, "longest": found.longest, "node_states": found.node_states,
                 "node_steps": found.node_steps, "complete": found.complete, "seconds": seconds,
             }),
@@ -249,8 +250,8 @@ fn report_explored(name: &str, found: &Exploration, seconds: f64, json: bool) {
         found.states,
         found.steps,
         found.runs,
-        found.unknown,
-        found.broken,
+        found.agreement_unknown_runs,
+        found.violating_runs,
         found.outcomes,
         found.longest,
         if found.complete { "complete" } else { "NOT complete" },

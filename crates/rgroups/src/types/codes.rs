@@ -47,26 +47,27 @@ pub const ALL: &[Code] = &[
     code(
         "RG0100",
         None,
-        "unknown protocol",
+        "the configuration names an unknown protocol",
         "check the spelling; the message suggests the most similar name",
     ),
     code(
         "RG0101",
         Some("JGRP000001"),
-        "unknown protocol attribute",
+        "the configuration sets an attribute that the protocol does not have",
         "check the spelling; `rgroups config explain PROTOCOL` lists all attributes",
     ),
     code(
         "RG0102",
         None,
-        "invalid attribute value",
+        "a protocol attribute in the configuration has an invalid value",
         "use a value of the form that the message describes",
     ),
     code("RG0103", None, "the cluster name is empty or too long", "use a name of 1 to 32767 bytes"),
     code(
         "RG0104",
         None,
-        "the protocols do not form a valid stack",
+        "the configured protocol stack is invalid: protocols are missing, conflicting or out of \
+         order",
         "add, remove or reorder protocols as the message describes",
     ),
     code(
@@ -79,8 +80,9 @@ pub const ALL: &[Code] = &[
     code(
         "RG0107",
         None,
-        "a property reference is unterminated or undefined",
-        "write ${name:default}, or define the property with -D",
+        "a ${...} placeholder in the configuration has no closing brace, or names an undefined \
+         property",
+        "close the brace, give a default with ${name:default}, or define the property with -D",
     ),
     code(
         "RG0108",
@@ -88,37 +90,48 @@ pub const ALL: &[Code] = &[
         "failed to read a configuration file",
         "check the path and the permissions; the message gives the cause",
     ),
-    code("RG0109", None, "conflicting attribute values", "change one of the two reported values"),
+    code(
+        "RG0109",
+        None,
+        "two configured attributes have values that conflict with each other",
+        "change one of the two reported values",
+    ),
     code(
         "RG0110",
         None,
-        "JGroups parses the value in an unexpected way",
-        "write the value in an unambiguous form",
+        "a configuration value is read as JGroups reads it, which may not be what you meant (for \
+         example, 1KiB is 1000 bytes)",
+        "rewrite the value as the message suggests",
     ),
     code(
         "RG0111",
         None,
-        "the attribute does not apply to rgroups",
+        "the configuration sets a JGroups attribute that rgroups does not use",
         "no action needed: the attribute is ignored",
     ),
     code(
         "RG0112",
         None,
-        "the protocol is replaced by an equivalent one, or omitted from the stack",
+        "rgroups replaced a configured JGroups protocol with an equivalent one, or omitted it",
         "no action needed: the message names the replacement, or the reason for the omission",
     ),
-    code("RG0113", None, "obsolete attribute", "remove the attribute"),
+    code("RG0113", None, "the configuration sets an obsolete attribute", "remove the attribute"),
     code(
         "RG0114",
         None,
-        "the value has no effect or is unsupported in rgroups",
+        "a configured attribute value has no effect or is unsupported in rgroups",
         "change or remove the attribute; the message gives the reason",
     ),
-    code("RG0115", None, "misplaced configuration element", "move or remove the reported element"),
+    code(
+        "RG0115",
+        None,
+        "an element of the configuration file is in a place where it is not allowed",
+        "move or remove the reported element",
+    ),
     code(
         "RG0201",
         None,
-        "failed to bind an address or port",
+        "failed to open a socket on the configured local address or port",
         "run `rgroups doctor`; set bind_addr, bind_port or port_range",
     ),
     code(
@@ -130,7 +143,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0203",
         None,
-        "failed to start diagnostics; the member runs without them",
+        "failed to start the listener for diagnostic queries; the member runs but cannot be \
+         inspected remotely",
         "change diag.port or diag.bind_interfaces",
     ),
     code("RG0301", None, "failed to join the cluster", "run `rgroups doctor --cluster NAME`"),
@@ -143,112 +157,132 @@ pub const ALL: &[Code] = &[
     code(
         "RG0303",
         None,
-        "left without confirmation from the coordinator",
-        "no action needed: failure detection removes the member",
+        "this member left the cluster, but the coordinator (the member that manages membership) \
+         did not confirm the leave",
+        "no action needed: the other members will detect that it is gone and remove it",
     ),
     code(
         "RG0306",
         None,
-        "this member is not in the primary partition (the side of a split that may continue)",
-        "the other members continue; wait for a merge (see docs/guide/partitions.md)",
+        "this member is not in the primary partition (the members allowed to keep working after \
+         a network split)",
+        "restore connectivity and wait for the partitions to merge (see \
+         docs/guide/partitions.md)",
     ),
     code(
         "RG0307",
         None,
-        "members have different PRIMARY settings",
+        "members have different settings for PRIMARY, the protocol that decides which members \
+         keep working after a network split",
         "configure the same policy and quorum on every member",
     ),
     code(
         "RG0308",
         None,
-        "a suspected member is being excluded",
+        "a member appears to have failed and is being removed from the cluster",
         "if the member is alive, fix its host or network, or raise the failure detection \
          timeouts",
     ),
     code(
         "RG0309",
         None,
-        "left, but the last messages may not have been delivered",
+        "this member left the cluster before another member confirmed its last messages, so they \
+         may be lost",
         "the named member is slow or has failed; to wait longer, call `send_and_wait` before \
          closing",
     ),
     code(
         "RG0310",
         None,
-        "member discovery failed: a host name did not resolve, or the provider returned an error",
+        "failed to look up the other members: a host name did not resolve, or the discovery \
+         backend returned an error",
         "check the host name, or the discovery backend's location and permissions; the lookup is \
          retried",
     ),
     code(
         "RG0402",
         Some("JGRP000032"),
-        "the physical address of a member is unknown",
+        "cannot send to a member because its IP address and port are not known",
         "the address is requested automatically; if this persists, run `rgroups doctor` on both \
          hosts",
     ),
     code(
         "RG0410",
         None,
-        "a send is waiting for credit",
+        "a send is blocked by flow control because a receiver has not yet processed earlier \
+         messages",
         "the named member reads too slowly: speed it up, or raise max_credits",
     ),
-    code("RG0411", None, "the channel is closed", "connect a new channel"),
+    code(
+        "RG0411",
+        None,
+        "the operation failed because the channel (the connection to the cluster) is closed",
+        "connect a new channel",
+    ),
     code(
         "RG0412",
         None,
-        "the destination is not in the view",
-        "send only to members of the current view; a restarted member has a new address",
+        "a message was not sent because its destination is not a current member of the cluster",
+        "send only to members of the current view (membership list); a restarted member has a \
+         new address",
     ),
     code(
         "RG0413",
         None,
-        "the message exceeds the size limit of the stack",
-        "add FRAG2 to the stack to fragment messages",
+        "a message was not sent because it is larger than the configured protocols allow",
+        "add the FRAG2 protocol to the stack to split large messages",
     ),
     code(
         "RG0414",
         None,
-        "the credit granted to other members exceeds the memory budget",
-        "lower max_credits of MFC and UFC on every member, or raise the budget",
+        "flow control lets other members queue more unread data at this member than its memory \
+         budget",
+        "lower MFC.max_credits and UFC.max_credits on every member, or raise memory_budget",
     ),
     code(
         "RG0415",
         None,
-        "surviving members may differ in the last messages of an excluded member",
-        "compare the messages in the application if necessary; a member that did not respond is \
-         paused or has failed",
+        "a member was removed from the cluster, and the remaining members may not all have \
+         received its last messages",
+        "if the members must agree, compare their data in the application; check for a paused or \
+         failed member",
     ),
     code(
         "RG0416",
         None,
-        "delivered messages were evicted before they became stable",
+        "the retransmission buffer was full, so this member discarded messages that others still \
+         lack and cannot resend them if their sender crashes",
         "a member reads too slowly; raise STABLE.max_bytes to retain more messages",
     ),
     code(
         "RG0417",
         None,
-        "a send timed out waiting for credit",
-        "the named member reads too slowly; slow_member in MFC and UFC sets the policy",
+        "a message was not sent: it timed out in flow control because a receiver has not \
+         processed earlier messages",
+        "speed up the named member, or change slow_member or slow_member_timeout in MFC and UFC",
     ),
     code(
         "RG0418",
         None,
-        "a send was refused because this member is not in the primary partition",
-        "wait for Event::Primary; PRIMARY.minority sets the policy",
+        "a message was not sent because this member is not in the primary partition (the members \
+         allowed to keep working after a network split)",
+        "send again after Event::Primary; PRIMARY.minority controls whether such sends are \
+         refused",
     ),
     code(
         "RG0419",
         None,
-        "the members of a new view may have delivered different messages before it",
+        "the membership changed without confirmation that all members had delivered the same \
+         messages",
         "set GMS.view_synchrony=true on every member; if it is set, a member was paused or \
          unreachable",
     ),
     code(
         "RG0420",
         Some("JGRP000011"),
-        "received a message from a non-member",
-        "normal during view changes; if it persists, the sender was excluded and will rejoin \
-         through MERGE3",
+        "dropped a message because its sender is not a current member of the cluster",
+        "normal while members join or leave; if it persists, the sender was removed and will \
+         rejoin through the MERGE3 protocol",
     ),
     code(
         "RG0421",
@@ -256,30 +290,39 @@ pub const ALL: &[Code] = &[
         "a message was not sent because its payload has no encoding in the JGroups wire format",
         "send the payload as bytes",
     ),
-    code("RG0431", None, "acknowledgements require RSVP", "add RSVP to the stack"),
+    code(
+        "RG0431",
+        None,
+        "cannot wait for acknowledgements of a message because the RSVP protocol is not \
+         configured",
+        "add RSVP to the stack",
+    ),
     code(
         "RG0432",
         None,
-        "a synchronous send is waiting for a JGroups member that may have no RSVP",
+        "a send is waiting for an acknowledgement from a JGroups member that has never sent one \
+         and may lack the RSVP protocol",
         "add RSVP to the JGroups member's stack, or wait only for receipt \
          (SyncLevel::OnContiguous) with a timeout above STABLE.desired_avg_gossip",
     ),
     code(
         "RG0433",
         None,
-        "a message with the RSVP flag was not acknowledged by all members",
+        "a message was sent with a request for acknowledgement, but some recipients did not \
+         acknowledge it",
         "use `send_and_wait` to get a result per member",
     ),
     code(
         "RG0434",
         None,
-        "messages without flow control were dropped at the inbound limit",
+        "dropped incoming messages that bypass flow control because unread messages reached \
+         inbound_limit",
         "read events faster, raise inbound_limit, or send with flow control",
     ),
     code(
         "RG0435",
         None,
-        "a receiver callback panicked",
+        "the application's callback for received messages or events panicked",
         "see the panic message on standard error; the sender sees the message as failed",
     ),
     code(
@@ -291,81 +334,94 @@ pub const ALL: &[Code] = &[
     code(
         "RG0440",
         Some("JGRP000010"),
-        "received a packet with an incompatible version",
+        "dropped a packet because its sender uses an incompatible version of the JGroups wire \
+         format",
         "run the same minor version on all members",
     ),
     code(
         "RG0441",
         Some("JGRP000012"),
-        "received a message from another cluster on the same address",
+        "dropped a message from a different cluster that uses the same network address and port",
         "use a separate multicast address or port for each cluster",
     ),
     code(
         "RG0442",
         None,
-        "failed to decode data from a peer",
+        "received network data that could not be decoded",
         "another program uses the port, or the peer uses an unknown protocol: run `rgroups \
          decode` on a capture",
     ),
     code(
         "RG0443",
         None,
-        "received a message whose sender is not a member address",
-        "run `rgroups decode` on a capture",
+        "received a message whose sender address is not of a type that identifies a cluster \
+         member",
+        "capture the traffic and run `rgroups decode` on it to identify the sender",
     ),
     code(
         "RG0602",
         None,
-        "no member provided the state",
+        "failed to fetch the application state because no other member provided it",
         "handle Event::StateRequested on at least one other member",
     ),
     code(
         "RG0603",
         None,
-        "state transfer timed out",
+        "timed out fetching the application state from another member",
         "increase the timeout, or fetch from another member",
     ),
     code(
         "RG0604",
         None,
-        "the requested state provider is not in the view",
-        "choose a member of the current view, or let rgroups choose the provider",
+        "failed to fetch the application state because the chosen member is not in the cluster",
+        "choose a current member, or let rgroups choose one",
     ),
-    code("RG0605", None, "a state transfer is already in progress", "wait for it to finish"),
+    code(
+        "RG0605",
+        None,
+        "cannot fetch the application state because this member's previous fetch is still \
+         running",
+        "wait for the previous fetch to finish",
+    ),
     code(
         "RG0606",
         None,
-        "state transfer requires STATE, STATE_SOCK or STATE_TRANSFER",
-        "add one to the stack; the presets include STATE_TRANSFER",
+        "cannot fetch the application state because no state transfer protocol is configured",
+        "add STATE, STATE_SOCK or STATE_TRANSFER to the stack; the presets include \
+         STATE_TRANSFER",
     ),
     code(
         "RG0607",
         None,
-        "the channel was closed during a state transfer",
+        "a transfer of application state failed because the channel was closed",
         "connect a new channel and fetch the state again",
     ),
     code(
         "RG0608",
         None,
-        "the application stopped reading a streamed state",
-        "read the state to the end",
+        "fetching the application state failed because this application stopped reading the \
+         incoming data",
+        "read the state to the end without long pauses",
     ),
     code(
         "RG0609",
         None,
-        "the requester no longer needs the state",
+        "sending the application state was aborted because the member that requested it no \
+         longer needs it",
         "stop writing the state and drop the writer",
     ),
     code(
         "RG0610",
         None,
-        "too many multicasts without flow control arrived during a state transfer",
+        "fetching the application state failed because the multicasts buffered meanwhile, sent \
+         without flow control, exceeded max_held_bytes",
         "retry, or raise max_held_bytes",
     ),
     code(
         "RG0801",
         None,
-        "this member has too many pending RPCs or service requests",
+        "a request was not sent because this member has too many unfinished RPCs or service \
+         requests",
         "wait for some of them to complete",
     ),
     code(
@@ -377,64 +433,74 @@ pub const ALL: &[Code] = &[
     code(
         "RG0803",
         None,
-        "an RPC timed out",
-        "increase the timeout; if the message states that the request was not sent, the target \
-         reads too slowly",
+        "the called member did not respond to an RPC before the timeout",
+        "increase the timeout; if the message states that the request was not sent, the called \
+         member reads too slowly",
     ),
     code(
         "RG0804",
         None,
-        "the target left during an RPC",
+        "the called member left the cluster before it responded to an RPC",
         "the request may have been executed: repeat it only if it is idempotent",
     ),
     code(
         "RG0805",
         None,
-        "JGroups members cannot receive RPCs with typed or byte arguments",
+        "an RPC was not sent because the called member runs JGroups, which cannot decode typed \
+         or byte arguments",
         "use `call_values`, which both rgroups and JGroups support",
     ),
     code(
         "RG0806",
         None,
-        "the target has no such method",
-        "register a handler with that name on the target",
+        "an RPC failed because the called member has no handler for the method name",
+        "register a handler with that name on the called member",
     ),
-    code("RG0807", None, "an RPC handler failed", "see the handler's error in the message"),
+    code(
+        "RG0807",
+        None,
+        "an RPC handler on the called member returned an error, panicked or threw an exception",
+        "see the handler's error in the message",
+    ),
     code(
         "RG0808",
         None,
-        "the target has reached its limit of concurrent requests",
+        "the called member did not execute an RPC because it is already handling its maximum \
+         number of requests",
         "make the handlers faster, or make fewer concurrent RPCs",
     ),
     code(
         "RG0809",
         None,
-        "the target failed to decode a request",
+        "the called member did not execute an RPC because it could not decode the request",
         "run the same version on all members",
     ),
     code(
         "RG0810",
         None,
-        "an RPC completed before this target responded",
-        "no action needed: the RPC had enough responses",
+        "a called member's response is missing because the RPC returned as soon as enough other \
+         members had responded",
+        "no action needed; to wait for more responses, change CallOptions::wait",
     ),
     code(
         "RG0811",
         None,
-        "the target skipped an RPC because its fetched state already contains the effect",
-        "no action needed: the target has just joined or rejoined",
+        "the called member did not execute an RPC because the application state that it just \
+         copied from another member already includes the RPC's effect",
+        "no action needed: the called member has just joined or rejoined and is up to date",
     ),
     code(
         "RG0812",
         None,
-        "the RPC's filter rejected a response",
-        "no action needed: the target executed the request",
+        "a response to an RPC was discarded by the caller's filter (CallOptions::filter)",
+        "no action needed: the called member executed the request",
     ),
     code(
         "RG0813",
         None,
-        "the target did not execute an RPC because its state transfer skipped the request",
-        "repeat the RPC for that member",
+        "the called member did not execute an RPC, to keep the caller's order: it had just \
+         copied application state that includes the caller's later messages but not this RPC",
+        "repeat the RPC for that member; the first request had no effect there",
     ),
     code(
         "RG0901",
@@ -445,26 +511,29 @@ pub const ALL: &[Code] = &[
     code(
         "RG0902",
         None,
-        "a counter operation timed out",
-        "check that the coordinator has COUNTER, is responsive and is in the primary view",
+        "a counter operation got no response in time; if its request was sent, it may still be \
+         applied",
+        "check that the coordinator (the member that manages the counters) has the COUNTER \
+         protocol, is responsive and is not cut off by a network split",
     ),
     code(
         "RG0903",
         None,
-        "the outcome of a counter operation is unknown",
-        "read the counter: a JGroups coordinator may have applied the operation before it left",
+        "a counter operation may or may not have been applied: the coordinator (the member that \
+         manages the counters) left before it responded",
+        "read the counter before repeating the operation",
     ),
     code(
         "RG0904",
         None,
-        "the coordinator refused a counter operation",
+        "the coordinator (the member that manages the counters) refused a counter operation",
         "fix the cause that the message gives, then retry",
     ),
     code(
         "RG0905",
         None,
         "too many counter operations are pending, or the counter name is too long",
-        "wait for some of them to complete, or use a shorter name",
+        "wait for pending operations to complete, or use a shorter name",
     ),
     code(
         "RG0911",
@@ -475,44 +544,51 @@ pub const ALL: &[Code] = &[
     code(
         "RG0912",
         None,
-        "failed to acquire a lock in time",
-        "the lock is held: retry with a longer timeout",
+        "failed to acquire a lock because it was already held or the timeout expired",
+        "retry, with a longer timeout if necessary",
     ),
     code(
         "RG0913",
         None,
-        "the semaphore is in use with a different number of permits",
+        "failed to acquire a semaphore because another member uses it with a different total \
+         number of permits",
         "use the same number of permits on all members while the semaphore is in use",
     ),
     code(
         "RG0914",
         None,
-        "this member has too many lock requests, or the lock name is too long",
+        "a lock request was refused: this member holds or awaits too many locks, or the lock \
+         name is too long",
         "release some locks, raise LOCK.max_requests, or use a shorter name",
     ),
     code(
         "RG0915",
         None,
-        "a lock was lost before it was released",
-        "another member may have held it: watch `LockGuard::lost` and use the fencing token",
+        "this member lost a lock before releasing it, for example in a network split, so another \
+         member may have acquired it",
+        "stop work when `LockGuard::lost` reports the loss, and have the protected resource \
+         reject outdated fencing tokens (numbers that increase with each grant)",
     ),
     code(
         "RG0916",
         None,
-        "a lock status request timed out",
-        "retry: the view has changed or is not known to be primary, or a member is slow",
+        "timed out waiting for the member that manages the locks to report a lock's status",
+        "retry: the membership has changed, the network may be split, or a member is slow",
     ),
     code(
         "RG1001",
         None,
-        "a map was opened on a stack without SEQUENCER",
+        "failed to open a replicated map because the SEQUENCER protocol, which gives changes the \
+         same order on all members, is not configured",
         "add SEQUENCER below FRAG2 with config.with_total_order(), or use MapBuilder::unordered",
     ),
     code(
         "RG1002",
         None,
-        "the fetched state is not a map of supported values",
-        "store only Java primitive wrappers (such as Integer or Boolean), strings and byte arrays",
+        "failed to load a replicated map because the data fetched from another member is not a \
+         map of supported values",
+        "store only Java primitive wrappers (such as Integer or Boolean), strings and byte \
+         arrays",
     ),
     code(
         "RG1003",
@@ -523,26 +599,29 @@ pub const ALL: &[Code] = &[
     code(
         "RG1004",
         None,
-        "a map change was not confirmed by all members",
+        "a map change was applied on this member, but some other members have not confirmed it",
         "do not repeat the change: it is still in flight to the members that the message lists",
     ),
     code(
         "RG1005",
         None,
-        "timed out waiting for map replicas to synchronise",
+        "a map change was not applied: it timed out while the members were synchronising their \
+         replicas after a membership change",
         "retry; every member of the cluster must have opened the map",
     ),
     code(
         "RG1006",
         None,
-        "map replicas have diverged and could not be reconciled",
-        "see the message for the members and the cause; a member that leaves and rejoins \
-         fetches the map again",
+        "members have different contents for the same replicated map, and automatic repair \
+         failed",
+        "see the message for the members and the cause; a member that leaves and rejoins fetches \
+         the map again",
     ),
     code(
         "RG1007",
         None,
-        "a map change overlapped a view change and may be lost",
-        "read the key after the next successful change",
+        "a map change may or may not have been applied because the cluster membership changed \
+         while it was in progress",
+        "to find out whether it was applied, read the key after the next successful change",
     ),
 ];

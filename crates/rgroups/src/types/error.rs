@@ -209,7 +209,7 @@ pub enum SendError {
     #[error("the channel is closed")]
     Closed,
     /// The destination is not in the view.
-    #[error("{0} is not in the view")]
+    #[error("message was not sent: {0} is not a current member of the cluster")]
     NotMember(Address),
     /// The message exceeds the size limit of the stack.
     #[error("message of {size} bytes exceeds the limit of {limit} bytes")]
@@ -253,7 +253,7 @@ pub enum SendError {
     NotPrimary,
     /// The send waited `slow_member_timeout` for credit, and flow control is configured with
     /// `slow_member="fail"`. No part of the message was sent.
-    #[error("message was not sent: timed out waiting for credit from {}", list(by))]
+    #[error("message was not sent: timed out waiting for flow control credit from {}", list(by))]
     SlowMember {
         /// The members whose credit is exhausted. May include this member.
         by: Vec<Address>,
@@ -311,7 +311,10 @@ impl Diagnose for SendError {
 #[non_exhaustive]
 pub enum TrySendError {
     /// The send would have to wait.
-    #[error("send would block: no credit{}", .blocked_on.map(|a| format!(" from {a}")).unwrap_or_default())]
+    #[error("send would block: {}", .blocked_on.map_or(
+        "waiting for credit, queue capacity or a primary view".to_owned(),
+        |a| format!("waiting for credit from {a}"),
+    ))]
     NoCredits {
         /// The member whose credit is exhausted, if known.
         blocked_on: Option<Address>,
@@ -347,7 +350,7 @@ impl Diagnose for TrySendError {
 pub enum CloseError {
     /// The coordinator did not confirm the leave in time. The other members will remove this member
     /// through failure detection. Contains the time waited.
-    #[error("left without confirmation from the coordinator after {0:?}")]
+    #[error("left the cluster without confirmation from the coordinator after {0:?}")]
     Unconfirmed(Duration),
     /// Accepted messages may be lost. Either a member granted no credit or sent no acknowledgement
     /// for 2 s, or draining took 10 s in total.

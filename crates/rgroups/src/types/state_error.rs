@@ -44,10 +44,10 @@ pub enum StateError {
         tried: Vec<StateAttempt>,
     },
     /// The requested provider is not in the view.
-    #[error("failed to fetch the state: {0} is not in the view")]
+    #[error("failed to fetch the state: {0} is not a current member of the cluster")]
     NotMember(Address),
     /// This member is already fetching a state.
-    #[error("failed to fetch the state: this member is already fetching a state")]
+    #[error("failed to fetch the state: this member's previous fetch is still running")]
     Busy,
     /// The stack has no state transfer protocol.
     #[error("state transfer requires STATE, STATE_SOCK or STATE_TRANSFER in the stack")]
@@ -55,8 +55,8 @@ pub enum StateError {
     /// Too many multicasts without flow control arrived during the transfer. They are still
     /// delivered.
     #[error(
-        "state transfer failed: held multicasts without flow control exceeded {limit} \
-                 bytes"
+        "state transfer failed: multicasts sent without flow control and buffered during the \
+         transfer exceeded max_held_bytes ({limit} bytes)"
     )]
     Overflow {
         /// The maximum size of the held multicasts, in bytes (`max_held_bytes`).

@@ -18,9 +18,10 @@ use rgroups_core::{
 pub(super) enum Input {
     /// The application connects.
     Connect,
-    /// The application sends a multicast.
+    /// The application sends a multicast; `oob` (out of band) exempts it from FIFO order.
     Send { id: MessageId, oob: bool },
-    /// A packet from another node.
+    /// A packet from another node. `from` and `to` are node indexes, and `discovery` marks a packet
+    /// sent to the discovery address.
     Packet { from: u8, to: u8, discovery: bool, bytes: Bytes },
     /// Failure detection reports a verified suspicion of this member.
     Suspect(Uuid),
@@ -41,7 +42,8 @@ impl Input {
     }
 }
 
-/// Applies an input to a node. Returns the facts for the oracles and the datagrams sent.
+/// Applies an input to a node. Returns the facts (views, deliveries and other events) that the
+/// oracles (invariant checkers) examine, and the datagrams sent.
 pub(super) fn feed(
     node: &mut Node,
     input: &Input,
@@ -102,6 +104,7 @@ pub(super) fn feed(
     (facts, sent)
 }
 
+/// Converts an application event into the facts that the oracles examine.
 fn facts_of_event(event: AppEvent) -> Vec<EventKind> {
     match event {
         AppEvent::View(v) => vec![EventKind::View(v)],

@@ -5,44 +5,44 @@
 //!
 //! The search is depth-first and expands each state once. A state consists of everything that can
 //! affect the future: each node's serialized state
-//! ([`Node::write_state`](rgroups_core::node::Node::write_state)), the facts that the oracles have
-//! observed, the packets and crash notifications in flight, and the time. Interleavings that reach
-//! the same state are merged. States are compared by 64-bit hashes.
+//! ([`Node::write_state`](rgroups_core::node::Node::write_state)), the events reported to the
+//! oracles (invariant checkers), the packets and crash notifications in flight, and the time.
+//! Interleavings that reach the same state are merged. States are compared by 64-bit hashes.
 //!
 //! Nodes cannot be cloned. Instead, each node's response to an input is memoized, so every step of
 //! a node runs once regardless of the state of the other nodes.
 //!
 //! These bounds make the search finite. It does not find bugs that require exceeding them:
 //!
-//! - Packets have no latency. Timers fire when nothing is in flight, and up to [`Limits::late`]
-//!   times while packets are in flight, which then arrive after the timers.
+//! - Packets have no latency. Timers fire when nothing is in flight, and up to
+//!   [`Limits::delays`] times while packets are in flight, which then arrive after the timers.
 //! - The stack has no MERGE3, failure detection, flow control or fragmentation.
 //! - Every surviving member eventually learns of a crash, in any order and at any point of the
 //!   tail repair (agreement on the last multicasts of the crashed member).
 //! - A run ends when the surviving members have installed a view of exactly themselves, or after
-//!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change (B2).
+//!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change (invariant B2).
 
+mod cache;
+mod global;
 mod input;
-mod memo;
+mod scenario;
 mod search;
-mod situation;
-mod world;
 
+pub use global::{CONVERGENCE_TIMEOUT, Choice};
+pub use scenario::{Scenario, Victim};
 pub use search::{Exploration, Finding, explore};
-pub use situation::{Situation, Victim};
-pub use world::{CONVERGENCE_TIMEOUT, Choice};
 
 /// The fault budget of one run, and the size limit of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum number of lost packets.
     pub losses: u8,
-    /// Maximum number of members that crash during the repair.
+    /// Maximum number of members that crash in addition to the scenario's [`Victim`].
     pub crashes: u8,
-    /// Maximum number of times that timers fire while packets are in flight.
-    pub late: u8,
+    /// Maximum number of times that timers fire while packets are in flight, delaying them.
+    pub delays: u8,
     /// Number of states after which the search stops; `None` means unlimited.
-    pub at_most: Option<u64>,
+    pub max_states: Option<u64>,
 }
 
 impl Limits {
@@ -50,7 +50,7 @@ impl Limits {
     /// must tolerate: two losses and one crash.
     #[must_use]
     pub fn two_losses_one_crash() -> Self {
-        Self { losses: 2, crashes: 1, late: 0, at_most: None }
+        Self { losses: 2, crashes: 1, delays: 0, max_states: None }
     }
 }
 

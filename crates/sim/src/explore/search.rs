@@ -1,8 +1,12 @@
 //! Depth-first search over all choices, expanding each state once.
+//!
+//! A run is one sequence of choices, from the initial state until the survivors share a view or
+//! time out. Its outcome is the events that the nodes reported, which the oracles (invariant
+//! checkers) examine.
 
 use super::Limits;
-use super::situation::{Scene, Situation};
-use super::world::{Choice, NodeEvent, World, record};
+use super::global::{Choice, GlobalState, NodeEvent, record};
+use super::scenario::{InitialState, Scenario};
 use crate::history::History;
 use crate::oracle;
 use crate::oracle::{Conditions, Violation};
@@ -28,9 +32,9 @@ pub struct Exploration {
     pub runs: u64,
     /// Number of runs in which a member could not determine whether all members delivered the same
     /// tail (the last multicasts of the crashed member).
-    pub unknown: u64,
+    pub agreement_unknown_runs: u64,
     /// Number of runs that violated an invariant.
-    pub broken: u64,
+    pub violating_runs: u64,
     /// Number of transitions executed.
     pub steps: u64,
     /// Number of distinct outcomes, as seen by the oracles.
@@ -42,7 +46,7 @@ pub struct Exploration {
     /// Length of the longest run, in choices.
     pub longest: usize,
     /// Number of untried choices along the current search path.
-    pub open: usize,
+    pub untried_choices: usize,
     /// Whether the state space was exhausted.
     pub complete: bool,
     /// The first few runs that violated an invariant.
@@ -60,83 +64,88 @@ struct FaultsUsed {
     losses: u8,
     crashes: u8,
     /// Number of times that timers fired while packets were in flight.
-    late: u8,
+    delays: u8,
 }
 
 /// A state on the current search path.
 struct SearchFrame {
-    world: World,
+    global: GlobalState,
     faults_used: FaultsUsed,
+    /// The choices enabled in this state.
     choices: Vec<Choice>,
     /// Number of `choices` already tried.
-    made: usize,
+    tried: usize,
 }
 
 /// The oracles' verdict on an outcome.
 #[derive(Clone, Copy)]
 struct Verdict {
     /// Whether no invariant was violated.
-    sound: bool,
+    passed: bool,
     /// Whether a member reported that the survivors may have delivered different messages.
-    unknown: bool,
+    agreement_unknown: bool,
 }
 
-/// Explores all runs of `situation` within `limits`. Calls `progress` periodically.
+/// Explores all runs of `scenario` within `limits`. Calls `progress` periodically.
 #[must_use]
 pub fn explore(
-    situation: &Situation,
+    scenario: &Scenario,
     limits: &Limits,
     progress: &mut dyn FnMut(&Exploration),
 ) -> Exploration {
-    let mut search = Search::new(situation.set_up(), *limits);
+    let mut search = Search::new(scenario.set_up(), *limits);
     search.run(progress);
     search.found
 }
 
+/// A search in progress.
 pub(super) struct Search {
-    pub(super) scene: Scene,
+    /// The state from which every run starts, and the node state cache that all runs share.
+    pub(super) initial: InitialState,
     limits: Limits,
     /// Hashes of the visited states.
-    seen: HashSet<u64>,
+    visited: HashSet<u64>,
+    /// The states from the initial state to the one being expanded.
     path: Vec<SearchFrame>,
     /// Cached verdicts, by the hash of the outcome.
     verdicts: HashMap<u64, Verdict>,
+    /// The statistics and findings so far.
     pub(super) found: Exploration,
 }
 
 impl Search {
-    pub(super) fn new(scene: Scene, limits: Limits) -> Self {
+    pub(super) fn new(initial: InitialState, limits: Limits) -> Self {
         let mut search = Self {
-            scene,
+            initial,
             limits,
-            seen: HashSet::new(),
+            visited: HashSet::new(),
             path: Vec::new(),
             verdicts: HashMap::new(),
             found: Exploration::default(),
         };
-        let world = search.scene.world.clone();
-        search.visit(world, FaultsUsed::default());
+        let global = search.initial.global.clone();
+        search.visit(global, FaultsUsed::default());
         search
     }
 
     pub(super) fn run(&mut self, progress: &mut dyn FnMut(&Exploration)) {
         while self.found.findings.len() < MAX_FINDINGS
-            && self.limits.at_most.is_none_or(|most| self.found.states < most)
+            && self.limits.max_states.is_none_or(|most| self.found.states < most)
         {
-            let Some(level) = self.path.last_mut() else {
+            let Some(frame) = self.path.last_mut() else {
                 self.found.complete = true;
                 break;
             };
-            let Some(choice) = level.choices.get(level.made).copied() else {
+            let Some(choice) = frame.choices.get(frame.tried).copied() else {
                 self.path.pop();
                 continue;
             };
-            level.made += 1;
-            let faults_used = level.faults_used.after(choice, &level.world);
-            let mut world = level.world.clone();
-            world.apply(choice, &mut self.scene.memo, &mut |_, _, _| {});
+            frame.tried += 1;
+            let faults_used = frame.faults_used.after(choice, &frame.global);
+            let mut global = frame.global.clone();
+            global.apply(choice, &mut self.initial.cache, &mut |_, _, _| {});
             self.found.steps += 1;
-            self.visit(world, faults_used);
+            self.visit(global, faults_used);
             if self.found.steps.is_multiple_of(PROGRESS_STEPS) {
                 self.update_stats();
                 progress(&self.found);
@@ -146,49 +155,51 @@ impl Search {
     }
 
     fn update_stats(&mut self) {
-        self.found.open = self.path.iter().map(|l| l.choices.len() - l.made).sum();
+        self.found.untried_choices = self.path.iter().map(|l| l.choices.len() - l.tried).sum();
         self.found.outcomes = self.verdicts.len() as u64;
-        (self.found.node_states, self.found.node_steps) = self.scene.memo.counts();
+        (self.found.node_states, self.found.node_steps) = self.initial.cache.counts();
     }
 
     /// Visits a state. A new state is checked if it ends a run, and otherwise pushed for expansion.
-    fn visit(&mut self, world: World, faults_used: FaultsUsed) {
-        let memo = &self.scene.memo;
-        if !self.seen.insert(hash(&(world.identity(memo), faults_used))) {
+    fn visit(&mut self, global: GlobalState, faults_used: FaultsUsed) {
+        let cache = &self.initial.cache;
+        if !self.visited.insert(hash(&(global.identity(cache), faults_used))) {
             return;
         }
         self.found.states += 1;
         self.found.longest = self.found.longest.max(self.path.len());
-        if world.is_one_group(memo) || world.is_late() {
-            return self.end(world);
+        if global.has_converged(cache) || global.has_timed_out() {
+            return self.finish_run(global);
         }
         let limits = &self.limits;
-        let choices = world.choices(
-            memo,
+        let choices = global.choices(
+            cache,
             faults_used.losses < limits.losses,
             faults_used.crashes < limits.crashes,
-            faults_used.late < limits.late,
+            faults_used.delays < limits.delays,
         );
-        self.path.push(SearchFrame { world, faults_used, choices, made: 0 });
+        self.path.push(SearchFrame { global, faults_used, choices, tried: 0 });
     }
 
     /// Delivers the packets still in flight, then checks the run with the oracles.
-    fn end(&mut self, mut world: World) {
-        let converged = world.is_one_group(&self.scene.memo);
-        settle(&mut world, &mut self.scene, &mut |_, _, _| {});
-        let outcome = hash(&(world.outcome(&self.scene.memo), converged));
+    fn finish_run(&mut self, mut global: GlobalState) {
+        let converged = global.has_converged(&self.initial.cache);
+        settle(&mut global, &mut self.initial, &mut |_, _, _| {});
+        let outcome = hash(&(global.outcome(&self.initial.cache), converged));
         let verdict = match self.verdicts.get(&outcome) {
             Some(verdict) => *verdict,
             None => self.check_run(converged),
         };
         self.verdicts.insert(outcome, verdict);
         self.found.runs += 1;
-        self.found.unknown += u64::from(verdict.unknown);
-        self.found.broken += u64::from(!verdict.sound);
+        self.found.agreement_unknown_runs += u64::from(verdict.agreement_unknown);
+        self.found.violating_runs += u64::from(!verdict.passed);
     }
 
+    /// Replays the current run and checks it with the oracles. A run that has not `converged` on
+    /// one view of the survivors counts as an unfinished membership change (invariant B2).
     fn check_run(&mut self, converged: bool) -> Verdict {
-        let mut history = self.scene.history.clone();
+        let mut history = self.initial.history.clone();
         let path_description = self.replay_path(&mut history);
         let c = conditions();
         let mut violations = oracle::tails::check(&history);
@@ -199,42 +210,49 @@ impl Search {
                 "the surviving members did not install a view of exactly themselves".to_owned();
             violations.push(Violation::new("B2", text));
         }
-        let unknown = oracle::tails::any_flush_incomplete(&history);
-        let sound = violations.is_empty();
-        if !sound && self.found.findings.len() < MAX_FINDINGS {
+        let agreement_unknown = oracle::tails::any_flush_incomplete(&history);
+        let passed = violations.is_empty();
+        if !passed && self.found.findings.len() < MAX_FINDINGS {
             self.found.findings.push(Finding { violations, path_description });
         }
-        Verdict { sound, unknown }
+        Verdict { passed, agreement_unknown }
     }
 
     /// Replays the current search path into `history`. Returns a description of each choice.
     fn replay_path(&mut self, history: &mut History) -> Vec<String> {
-        let mut world = self.scene.world.clone();
+        let mut global = self.initial.global.clone();
         let mut observer =
-            |at: Time, site: usize, value: NodeEvent| record(history, at, site, &value);
+            |at: Time, node_index: usize, value: NodeEvent| record(history, at, node_index, &value);
         let mut path_description = Vec::new();
-        for level in &self.path {
-            let choice = level.choices[level.made - 1];
-            path_description.push(world.describe(choice, &self.scene.memo));
-            world.apply(choice, &mut self.scene.memo, &mut observer);
+        for frame in &self.path {
+            let choice = frame.choices[frame.tried - 1];
+            path_description.push(global.describe(choice, &self.initial.cache));
+            global.apply(choice, &mut self.initial.cache, &mut observer);
         }
-        settle(&mut world, &mut self.scene, &mut observer);
+        settle(&mut global, &mut self.initial, &mut observer);
         path_description
     }
 }
 
 /// Delivers everything in flight.
-fn settle(world: &mut World, scene: &mut Scene, observer: &mut dyn FnMut(Time, usize, NodeEvent)) {
-    world.run_until(Duration::from_millis(500), &mut scene.memo, observer, |_, _| false);
+fn settle(
+    global: &mut GlobalState,
+    initial: &mut InitialState,
+    observer: &mut dyn FnMut(Time, usize, NodeEvent),
+) {
+    global.run_until(Duration::from_millis(500), &mut initial.cache, observer, |_, _| false);
 }
 
 impl FaultsUsed {
-    fn after(self, choice: Choice, w: &World) -> Self {
+    /// Returns the counts after making `choice` in state `w`.
+    fn after(self, choice: Choice, w: &GlobalState) -> Self {
         match choice {
             Choice::Lose(_) => Self { losses: self.losses + 1, ..self },
             Choice::Crash(_) => Self { crashes: self.crashes + 1, ..self },
-            Choice::Pass if !w.has_nothing_in_flight() => Self { late: self.late + 1, ..self },
-            Choice::Pass | Choice::Deliver(_) | Choice::LearnOfCrash(_) => self,
+            Choice::AdvanceTime if !w.has_nothing_in_flight() => {
+                Self { delays: self.delays + 1, ..self }
+            }
+            Choice::AdvanceTime | Choice::Deliver(_) | Choice::LearnOfCrash(_) => self,
         }
     }
 }
@@ -245,6 +263,7 @@ fn hash(value: &impl Hash) -> u64 {
     h.finish()
 }
 
+/// Describes the explored group's configuration to the delivery oracle.
 fn conditions() -> Conditions {
     Conditions {
         max_credits: u64::MAX,

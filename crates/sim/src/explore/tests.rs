@@ -1,24 +1,26 @@
 //! Checks that tail repair (agreement on the last multicasts of a departed member) passes
-//! exploration, and that the explorer detects mutants. `rgroups sim explore tail-repair` runs
-//! larger searches.
+//! exploration, and that the explorer detects mutants (deliberate protocol bugs).
+//! `rgroups sim explore tail-repair` runs larger searches.
 
 use super::search::Search;
 use super::*;
 
+/// Allows the given faults per run, with no packet delays and no limit on the number of states.
 fn limits(losses: u8, crashes: u8) -> Limits {
-    Limits { losses, crashes, late: 0, at_most: None }
+    Limits { losses, crashes, delays: 0, max_states: None }
 }
 
-fn explored(situation: &Situation, limits: &Limits) -> Exploration {
-    let found = explore(situation, limits, &mut |_| {});
-    println!("{situation:?}, {limits:?}: {found:?}");
+/// Runs a search and prints its statistics.
+fn run_search(scenario: &Scenario, limits: &Limits) -> Exploration {
+    let found = explore(scenario, limits, &mut |_| {});
+    println!("{scenario:?}, {limits:?}: {found:?}");
     found
 }
 
 /// Asserts that the search completes without a violation.
-fn sound(victim: Victim, limits: &Limits) -> Exploration {
-    let found = explored(&Situation::new(victim), limits);
-    assert!(found.broken == 0, "{:?}", found.findings[0]);
+fn assert_no_violations(victim: Victim, limits: &Limits) -> Exploration {
+    let found = run_search(&Scenario::new(victim), limits);
+    assert!(found.violating_runs == 0, "{:?}", found.findings[0]);
     assert!(found.complete);
     found
 }
@@ -26,57 +28,62 @@ fn sound(victim: Victim, limits: &Limits) -> Exploration {
 #[test]
 fn survivors_agree_despite_any_two_lost_packets() {
     for victim in [Victim::Member, Victim::Coordinator] {
-        let found = sound(victim, &limits(2, 0));
+        let found = assert_no_violations(victim, &limits(2, 0));
         assert!(found.runs > 100, "{found:?}");
-        assert_eq!(found.unknown, 0, "every survivor was reachable");
+        assert_eq!(found.agreement_unknown_runs, 0, "every survivor was reachable");
     }
 }
 
 #[test]
 fn survivors_agree_despite_a_crash_and_a_loss() {
     for (victim, losses) in [(Victim::Member, 1), (Victim::Coordinator, 0)] {
-        let found = sound(victim, &limits(losses, 1));
-        assert_eq!(found.unknown, 0, "a crashed member is not awaited");
+        let found = assert_no_violations(victim, &limits(losses, 1));
+        assert_eq!(found.agreement_unknown_runs, 0, "a crashed member is not awaited");
     }
 }
 
 #[test]
 fn nodes_with_equal_state_behave_identically() {
-    let mut search = Search::new(Situation::new(Victim::Member).set_up(), limits(0, 1));
+    let mut search = Search::new(Scenario::new(Victim::Member).set_up(), limits(0, 1));
     search.run(&mut |_| {});
-    let compared = search.scene.memo.compare();
+    let compared = search.initial.cache.check_equivalence();
     println!("{compared} steps compared");
     assert!(compared > 1000, "{compared}");
 }
 
+/// The id of the invariant that survivors agree on the last multicasts of a departed member.
 #[cfg(feature = "mutants")]
-fn violated_invariants(situation: &Situation, limits: &Limits) -> Vec<&'static str> {
-    let found = explored(situation, limits);
+const TAIL_AGREEMENT: &str = "C11a";
+
+/// Runs a search and returns the ids of the violated invariants.
+#[cfg(feature = "mutants")]
+fn violated_invariants(scenario: &Scenario, limits: &Limits) -> Vec<&'static str> {
+    let found = run_search(scenario, limits);
     found.findings.iter().flat_map(|f| f.violations.iter().map(|v| v.invariant)).collect()
 }
 
 #[cfg(feature = "mutants")]
-fn with_mutant(mutant: rgroups_core::stack::mutants::Mutant) -> Situation {
-    Situation { mutant: Some(mutant), ..Situation::new(Victim::Member) }
+fn with_mutant(mutant: rgroups_core::stack::mutants::Mutant) -> Scenario {
+    Scenario { mutant: Some(mutant), ..Scenario::new(Victim::Member) }
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn explorer_detects_missing_tail_repair() {
     let mutant = rgroups_core::stack::mutants::Mutant::TailsNotRepaired;
-    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&"C11a"));
+    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&TAIL_AGREEMENT));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn explorer_detects_tail_decision_without_reports() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReportsNotAwaited;
-    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&"C11a"));
+    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&TAIL_AGREEMENT));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn explorer_detects_installation_of_a_replaced_view() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReplacedViewInstalled;
-    assert!(violated_invariants(&with_mutant(mutant), &limits(1, 1)).contains(&"C11a"));
+    assert!(violated_invariants(&with_mutant(mutant), &limits(1, 1)).contains(&TAIL_AGREEMENT));
 }

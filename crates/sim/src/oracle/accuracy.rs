@@ -7,7 +7,7 @@
 
 use super::bounds::Bounds;
 use super::faults::{FaultKind, FaultSpan, Faults};
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Time, Trace, Uuid};
@@ -27,15 +27,18 @@ struct Suspicion {
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
+    // Without loss, delays or pauses, only a member that crashes may be suspected. Otherwise,
+    // suspecting a live member is exempt only if a fault could have kept it from responding.
     let unjustified = suspicions(h).filter(|s| {
         if c.lossless_and_timely {
             return tally::violates("A12", ever_died(h, s.of), unannounced_leave(h, s));
         }
         let Some(bounds) = &c.bounds else { return false };
-        let is_present = |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > s.position);
+        let is_present =
+            |process: &Incarnation| h.departure_of(*process).is_none_or(|i| i > s.position);
         let alive = h.incarnation_of(s.of).filter(is_present);
         let hindered = alive.is_some_and(|suspect| !could_respond(s, suspect, &faults, bounds));
-        tally::violates("A12", alive.is_none(), hindered.then_some(Limit::UnresponsiveMember))
+        tally::violates("A12", alive.is_none(), hindered.then_some(Exemption::UnresponsiveMember))
     });
     unjustified
         .map(|s| {
@@ -56,28 +59,32 @@ fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
 }
 
 fn ever_died(h: &History, member: Uuid) -> bool {
-    h.incarnation_of(member)
-        .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.event, EventKind::Died { .. })))
+    h.incarnation_of(member).is_some_and(|process| {
+        h.facts_of(process).any(|(_, f)| matches!(f.event, EventKind::Died { .. }))
+    })
 }
 
-/// Returns the limit that applies if the suspect has left and a fault hid the leave from the group.
-fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
+/// Returns the exemption that applies if the suspect has left and a fault hid the leave from the
+/// group.
+fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Exemption> {
     let suspect = h.incarnation_of(s.of)?;
-    let ended = |l: Incarnation| h.end_of(l).filter(|i| *i < s.position);
+    let ended = |process: Incarnation| h.end_of(process).filter(|i| *i < s.position);
     let EventKind::Left { confirmed } = h.facts[ended(suspect)?].event else { return None };
     if !confirmed {
-        return Some(Limit::UnconfirmedLeave);
+        return Some(Exemption::UnconfirmedLeave);
     }
     let began = h.leave_of(suspect)?;
     let (_, view) = h.views_of(suspect).pop()?;
     // Find the departed members that may have coordinated the leave: a member can have done so only
     // if all members ahead of it in the view have departed too. If one of them crashed after the
     // leave began, the others may never have learned of the leave.
-    let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| i < s.position);
+    let departed = |process: &Incarnation| h.departure_of(*process).is_some_and(|i| i < s.position);
     let mut coordinators =
         view.members.iter().filter_map(|m| h.incarnation_of(*m)).take_while(departed);
     let crashed = |i: usize| i > began && matches!(h.facts[i].event, EventKind::Died { .. });
-    coordinators.any(|l| ended(l).is_some_and(crashed)).then_some(Limit::CrashDuringLeave)
+    coordinators
+        .any(|process| ended(process).is_some_and(crashed))
+        .then_some(Exemption::CrashDuringLeave)
 }
 
 /// Returns whether no fault hindered the suspect while it was being verified.

@@ -19,10 +19,10 @@ fn rows() -> Vec<Row> {
     let cells = |line: &str| -> Vec<String> {
         line.split('|').map(|c| c.trim().trim_matches('`').to_owned()).collect()
     };
-    let table = include_str!("invariants.md").lines().filter(|l| l.starts_with('|'));
+    let table = include_str!("invariants.md").lines().filter(|raw_line| raw_line.starts_with('|'));
     let row =
         |c: Vec<String>| Row { invariant: c[1].clone(), oracle: c[3].clone(), test: c[4].clone() };
-    table.skip(2).map(|l| row(cells(l))).collect()
+    table.skip(2).map(|raw_line| row(cells(raw_line))).collect()
 }
 
 /// Returns the checking code and the test code of an oracle, which is a file or a directory.

@@ -34,10 +34,12 @@ pub fn check(h: &History) -> Vec<Violation> {
 
 /// A14: every member that was asked to leave has left.
 fn leaves_ended(h: &History) -> Vec<Violation> {
-    let departing = h.all_incarnations().filter(|l| h.departure_of(*l).is_some());
+    let departing = h.all_incarnations().filter(|member| h.departure_of(*member).is_some());
     departing
-        .filter(|l| tally::violates("A14", h.end_of(*l).is_some(), None))
-        .map(|l| Violation::new("A14", format!("{} never completed its leave", h.name(l))))
+        .filter(|member| tally::violates("A14", h.end_of(*member).is_some(), None))
+        .map(|member| {
+            Violation::new("A14", format!("{} never completed its leave", h.name(member)))
+        })
         .collect()
 }
 
@@ -45,10 +47,10 @@ fn leaves_ended(h: &History) -> Vec<Violation> {
 #[must_use]
 pub fn alive_at(h: &History, position: usize) -> Vec<Incarnation> {
     h.all_incarnations()
-        .filter(|l| {
-            let started = h.facts_of(*l).find(|(_, f)| matches!(f.event, EventKind::Started));
+        .filter(|member| {
+            let started = h.facts_of(*member).find(|(_, f)| matches!(f.event, EventKind::Started));
             started.is_some_and(|(i, _)| i < position)
-                && h.departure_of(*l).is_none_or(|i| i > position)
+                && h.departure_of(*member).is_none_or(|i| i > position)
         })
         .collect()
 }
@@ -56,7 +58,7 @@ pub fn alive_at(h: &History, position: usize) -> Vec<Incarnation> {
 /// B1: at `position`, all live members share one view that contains exactly them.
 fn one_view(h: &History, position: usize) -> Vec<Violation> {
     let alive = alive_at(h, position);
-    let expected: BTreeSet<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
+    let expected: BTreeSet<Uuid> = alive.iter().map(|member| h.id(*member)).collect();
     let mut found = Vec::new();
     let mut first = None;
     ["B1", "B2"].into_iter().for_each(|i| tally::checked(i, alive.len()));
@@ -162,7 +164,7 @@ fn sends_ended(h: &History) -> Vec<Violation> {
                 open.remove(m);
             }
             EventKind::TokensOutstanding(n) if tally::violates("F6", *n == 0, None) => {
-                let name = f.incarnation.map_or("-", |l| h.name(l));
+                let name = f.incarnation.map_or("-", |member| h.name(member));
                 let text = format!("{n} sends of {name} were neither admitted nor refused");
                 found.push(Violation::new("F6", text));
             }

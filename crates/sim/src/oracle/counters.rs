@@ -8,7 +8,7 @@
 //! operations are not checked for linearizability.
 
 use super::objects::{Availability, Timeouts, not_linearizable};
-use super::{Limit, Violation, primary};
+use super::{Exemption, Violation, primary};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, ObjectCall, ObjectRequest, ObjectResult};
 use crate::linear;
@@ -35,15 +35,15 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
         return Vec::new();
     }
     let mut found = late(h, &operations);
-    let reset = primary::new_chain_start(h).map(|at| (at, Limit::QuorumRestart));
+    let reset = primary::new_chain_start(h).map(|at| (at, Exemption::QuorumRestart));
     let mut by_counter: BTreeMap<&str, Vec<&CounterOperation<'_>>> = BTreeMap::new();
-    for u in &operations {
-        by_counter.entry(&u.call.object).or_default().push(u);
+    for operation in &operations {
+        by_counter.entry(&operation.call.object).or_default().push(operation);
     }
     for (counter, operations) in by_counter {
         let why = not_linearizable("K5", reset, |end| {
-            let before = operations.iter().filter(|u| u.begun < end);
-            let calls: Vec<_> = before.filter_map(|u| as_call(u, end)).collect();
+            let before = operations.iter().filter(|operation| operation.begun < end);
+            let calls: Vec<_> = before.filter_map(|operation| as_call(operation, end)).collect();
             linear::check(&Counter(0), &calls)
         });
         found.extend(why.map(|why| Violation::new("K5", format!("counter {counter} {why}"))));
@@ -76,8 +76,8 @@ fn operations(h: &History) -> Vec<CounterOperation<'_>> {
 
 /// Converts an operation for the linearizability checker, as it stood at `end`. Returns `None` if
 /// it certainly had no effect.
-fn as_call(u: &CounterOperation<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
-    let ObjectRequest::Counter(action) = u.call.request else { return None };
+fn as_call(operation: &CounterOperation<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
+    let ObjectRequest::Counter(action) = operation.call.request else { return None };
     let op = match action {
         CounterAction::Get => CounterOp::Get,
         CounterAction::Set(value) => CounterOp::Set(value),
@@ -87,8 +87,8 @@ fn as_call(u: &CounterOperation<'_>, end: Time) -> Option<Call<CounterOp, i64>> 
         }
         CounterAction::Delete => return None,
     };
-    let begun = u.begun.0;
-    match u.ended {
+    let begun = operation.begun.0;
+    match operation.ended {
         Some((at, Ok(returned))) if at < end => {
             Some(Call { op, begun, ended: Some((at.0, *returned)) })
         }
@@ -112,13 +112,20 @@ fn had_no_effect(why: &CounterFailure) -> bool {
 /// J1: an operation ends by its timeout, unless its process is paused.
 fn late(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
     let timeouts = Timeouts::of(h);
-    let late = operations.iter().filter(|u| {
-        timeouts.is_late("J1", u.by, (u.begun, u.ended.map(|(at, _)| at)), u.call.within)
+    let late = operations.iter().filter(|operation| {
+        timeouts.is_late(
+            "J1",
+            operation.by,
+            (operation.begun, operation.ended.map(|(at, _)| at)),
+            operation.call.within,
+        )
     });
-    late.map(|u| {
-        let (name, within) = (h.name(u.by), u.call.within);
-        let text =
-            format!("{name} exceeded the timeout of {within:?} on counter {}", u.call.object);
+    late.map(|operation| {
+        let (name, within) = (h.name(operation.by), operation.call.within);
+        let text = format!(
+            "{name} exceeded the timeout of {within:?} on counter {}",
+            operation.call.object
+        );
         Violation::new("J1", text)
     })
     .collect()
@@ -127,14 +134,19 @@ fn late(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
 /// K5, availability: after convergence, the operations of a member of the primary view succeed.
 fn unavailable(h: &History, members: u64, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
     let availability = Availability::of(h, members);
-    let refused = operations.iter().filter_map(|u| {
-        let (_, result) = u.ended?;
-        availability.violates("K5/available", u.begun, result.is_ok()).then_some((u, result))
+    let refused = operations.iter().filter_map(|operation| {
+        let (_, result) = operation.ended?;
+        availability
+            .violates("K5/available", operation.begun, result.is_ok())
+            .then_some((operation, result))
     });
     refused
-        .map(|(u, why)| {
-            let text =
-                format!("{} failed to access counter {}: {why:?}", h.name(u.by), u.call.object);
+        .map(|(operation, why)| {
+            let text = format!(
+                "{} failed to access counter {}: {why:?}",
+                h.name(operation.by),
+                operation.call.object
+            );
             Violation::new("K5", text)
         })
         .collect()
@@ -227,8 +239,8 @@ mod tests {
     fn new_primary_chain_resets_counters() {
         let mut h = trio();
         install(&mut h, A, 3, A, &[A]);
-        let formed = |n, l| {
-            EventKind::Trace(Trace::PrimaryFormed { view: ViewId { id: n, creator: id(l) } })
+        let formed = |n, member| {
+            EventKind::Trace(Trace::PrimaryFormed { view: ViewId { id: n, creator: id(member) } })
         };
         push(&mut h, A, formed(3, A));
         add(&mut h, A, 1, 1);

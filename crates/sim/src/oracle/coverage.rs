@@ -2,7 +2,7 @@
 //! H7).
 
 use super::validity::Obligations;
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::SyncOutcome;
@@ -183,11 +183,11 @@ fn has_earlier_messages(
                 !consumes && obligations.transfers.is_fetching(member, *accepted..sync_op.ended);
             // A flush does not wait for the messages of a member that has left the caller's view,
             // so the case is also exempt if the sender of `m` was separated from the caller.
-            let limit = obligations
-                .limit(*m, member, *accepted, sync_op.ended)
-                .or_else(|| obligations.limit(*m, sync_op.caller, *accepted, sync_op.ended))
-                .or(held.then_some(Limit::HeldBackByState));
-            if tally::violates("H5", has, limit) {
+            let exemption = obligations
+                .exemption(*m, member, *accepted, sync_op.ended)
+                .or_else(|| obligations.exemption(*m, sync_op.caller, *accepted, sync_op.ended))
+                .or(held.then_some(Exemption::HeldBackByState));
+            if tally::violates("H5", has, exemption) {
                 let why = format!("{} acknowledged without the earlier #{}", h.name(member), m.0);
                 found.push(sync_op.violation(h, "H5", &why));
             }
@@ -232,9 +232,9 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
     for (member, m, at) in index.failures.iter().filter(|(_, _, at)| *at < sync_op.ended) {
         let own = matches!(sync_op.kind, SyncKind::Send(own, _) if own == *m);
         let covered = own || index.covers(h, sync_op, *m, *member);
-        let named = sync_op.acknowledged(h).any(|l| l == *member)
+        let is_listed = sync_op.acknowledged(h).any(|process| process == *member)
             || sync_op.outcome.failed.contains(&h.id(*member));
-        if !covered || !named || !sync_op.awaits_consumption(*member) {
+        if !covered || !is_listed || !sync_op.awaits_consumption(*member) {
             continue;
         }
         let reports = |c: &&SyncOp<'_>| c.ended > *at && c.outcome.failed.contains(&h.id(*member));
@@ -262,10 +262,10 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
             .end_of(sync_op.caller)
             .is_some_and(|end| matches!(h.facts[end].event, EventKind::Died { .. }));
         let lost = crashed && matches!(sync_op.kind, SyncKind::Send(own, _) if held(own));
-        let limit = (separated(sync_op.caller, failed) || separated(*member, caller))
-            .then_some(Limit::SeparatedMembers)
-            .or(lost.then_some(Limit::CrashedSender));
-        if tally::violates("H6", reported, limit) {
+        let exemption = (separated(sync_op.caller, failed) || separated(*member, caller))
+            .then_some(Exemption::SeparatedMembers)
+            .or(lost.then_some(Exemption::CrashedSender));
+        if tally::violates("H6", reported, exemption) {
             let why = format!("{} acknowledged but failed to process #{}", h.name(*member), m.0);
             found.push(sync_op.violation(h, "H6", &why));
         }

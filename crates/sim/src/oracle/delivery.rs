@@ -7,7 +7,7 @@
 
 use super::transfers::{Views, in_stack_order};
 use super::validity::Obligations;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::{OpResult, Uuid, View, ViewId};
@@ -40,7 +40,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 fn member_logs(h: &History) -> Vec<MemberLog> {
-    h.all_incarnations().map(|l| MemberLog::of(h, l)).collect()
+    h.all_incarnations().map(|member| MemberLog::of(h, member)).collect()
 }
 
 /// The views and deliveries of one incarnation.
@@ -209,6 +209,9 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
         let Some(before) = last.insert((d.from, d.multicast), d) else { continue };
         let separated = !log.one_epoch(d.from, before.at, d.at);
         tally::checked("C3", usize::from(!separated));
+        // Look for a message with an id between the two deliveries that belongs to the same
+        // ordered stream and was accepted for sending. It was skipped, unless a transferred state
+        // contains it.
         let missing = (before.message.0 + 1..d.message.0).map(MessageId).find(|m| {
             let sent = h.message(*m);
             sent.ordered
@@ -216,12 +219,14 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
                 && if d.multicast { sent.to.is_none() } else { sent.names(log.id) }
                 && (sent.sender != log.incarnation || sent.loopback || sent.to.is_some())
                 && obligations.accepted.get(m).is_some_and(|at| {
-                    let limit = separated.then_some(Limit::SeparatedMembers);
-                    let limit = limit.or_else(|| obligations.limit(*m, log.incarnation, *at, d.at));
+                    let exemption = separated.then_some(Exemption::SeparatedMembers);
+                    let exemption =
+                        exemption.or_else(|| obligations.exemption(*m, log.incarnation, *at, d.at));
                     let seen = obligations.transfers.seen_at(log.incarnation, d.at);
-                    let limit = limit.or(obligations.transfers.limit(log.incarnation, *m, seen));
+                    let exemption =
+                        exemption.or(obligations.transfers.exemption(log.incarnation, *m, seen));
                     let covered = obligations.transfers.covers(log.incarnation, *m, seen);
-                    !covered && tally::violates("C3", false, limit)
+                    !covered && tally::violates("C3", false, exemption)
                 })
         });
         if let Some(m) = missing {
@@ -235,10 +240,10 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
 /// C9: an unreliable message is delivered at most once, unless the network duplicated it. It has no
 /// seqno by which a duplicate could be detected.
 fn unreliable_once(h: &History, log: &MemberLog, c: &Conditions) -> Vec<Violation> {
-    let limit = c.duplication.then_some(Limit::UnreliableDuplicates);
+    let exemption = c.duplication.then_some(Exemption::UnreliableDuplicates);
     let mut seen = BTreeSet::new();
     let unreliable = log.deliveries.iter().filter(|d| !h.message(d.message).reliable);
-    let repeated = unreliable.filter(|d| tally::violates("C9", seen.insert(d.message), limit));
+    let repeated = unreliable.filter(|d| tally::violates("C9", seen.insert(d.message), exemption));
     repeated
         .map(|d| {
             violation(h, "C9", log.incarnation, d.message, "unreliable message delivered twice")

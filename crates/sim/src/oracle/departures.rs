@@ -3,7 +3,7 @@
 
 use super::bounds::Bounds;
 use super::faults::{FaultKind, Faults, member_violation};
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
@@ -35,9 +35,9 @@ fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Vi
             continue;
         };
         let disturbed = !faults.none_in(before(f.at, bounds.merge()), f.at);
-        let limit =
-            (disturbed || h.views_of(incarnation).is_empty()).then_some(Limit::UnconfirmedLeave);
-        if tally::violates("A14/confirmed", *confirmed, limit) {
+        let exemption = (disturbed || h.views_of(incarnation).is_empty())
+            .then_some(Exemption::UnconfirmedLeave);
+        if tally::violates("A14/confirmed", *confirmed, exemption) {
             found.push(member_violation(
                 h,
                 "A14",
@@ -82,17 +82,19 @@ fn witnessed_crashes_are_detected_promptly(
                 // it.
                 let prompt = !matches!(why, Evidence::Silence(_));
                 let since = before(f.at, bounds.merge());
+                // The fast path may fail after a recent fault other than a kill, after a recent
+                // power-off, or while the ring is still reconnecting after a departure.
                 let mut spans = faults.spans().iter();
                 let disturbed = spans
                     .any(|s| s.kind != FaultKind::Death && s.from <= f.at && s.to >= since)
                     || last_power_off.is_some_and(|at| at >= since)
                     || !prompt && f.at.since(last_departure) < RING_REPAIR;
-                let limit = match (c.loss > 0.0, disturbed) {
-                    (true, _) => Some(Limit::LostSuspicion),
-                    (false, true) => Some(Limit::DeadlinesDuringFaults),
+                let exemption = match (c.loss > 0.0, disturbed) {
+                    (true, _) => Some(Exemption::LostSuspicion),
+                    (false, true) => Some(Exemption::DeadlinesDuringFaults),
                     (false, false) => None,
                 };
-                if tally::violates("A13/prompt", prompt, limit) {
+                if tally::violates("A13/prompt", prompt, exemption) {
                     let name = h.name_of(*member);
                     let text =
                         format!("needed the heartbeat timeout for the witnessed crash of {name}");

@@ -1,20 +1,22 @@
 //! Tracks which receivers a sender's flow control does not wait for.
 
-use super::Limit;
+use super::Exemption;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns every sample of unread bytes as (position, receiver, sender, bytes, limit).
+/// Returns every sample of unread bytes as (position, receiver, sender, bytes, exemption).
 ///
-/// `limit` is the documented exemption from the memory bound, if one applies.
+/// `exemption` is the documented exemption from the memory bound, if one applies.
 ///
-/// A sender does not wait for a receiver outside its view. The limit applies from the exclusion
+/// A sender does not wait for a receiver outside its view. The exemption applies from the exclusion
 /// until the receiver is back in that view and has consumed the backlog.
-pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<Limit>)> {
+pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<Exemption>)> {
+    // The (receiver, sender) pairs in which the receiver is not in the sender's current view.
     let mut outside: BTreeSet<(Incarnation, Uuid)> = BTreeSet::new();
+    // Those pairs, plus earlier ones whose receiver still has unread bytes from the sender.
     let mut backlog: BTreeSet<(Incarnation, Uuid)> = BTreeSet::new();
     let mut samples = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
@@ -22,17 +24,18 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<
         match &f.event {
             EventKind::View(v) => {
                 outside.retain(|(_, sender)| *sender != h.id(incarnation));
-                let absent = h.all_incarnations().filter(|l| !v.contains(h.id(*l)));
-                outside.extend(absent.map(|l| (l, h.id(incarnation))));
+                let absent = h.all_incarnations().filter(|member| !v.contains(h.id(*member)));
+                outside.extend(absent.map(|member| (member, h.id(incarnation))));
                 backlog.extend(&outside);
             }
             EventKind::Unread(list) => {
                 let is_unread = |s: Uuid| list.iter().any(|(from, bytes)| *from == s && *bytes > 0);
                 backlog.retain(|p| p.0 != incarnation || outside.contains(p) || is_unread(p.1));
                 samples.extend(list.iter().map(|(from, bytes)| {
-                    let limit =
-                        backlog.contains(&(incarnation, *from)).then_some(Limit::ExcludedReceiver);
-                    (i, incarnation, *from, *bytes, limit)
+                    let exemption = backlog
+                        .contains(&(incarnation, *from))
+                        .then_some(Exemption::ExcludedReceiver);
+                    (i, incarnation, *from, *bytes, exemption)
                 }));
             }
             _ => {}

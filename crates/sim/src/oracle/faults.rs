@@ -3,7 +3,7 @@
 //! A time bound applies to periods without faults, and restarts after each fault that interrupts
 //! it.
 
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time};
@@ -127,7 +127,7 @@ impl Faults {
     ///
     /// The result allows for clock drift and delayed turns, and for pauses, during which the
     /// process cannot notice that the timeout has expired.
-    pub(crate) fn limit(
+    pub(crate) fn latest_end(
         &self,
         h: &History,
         of: Incarnation,
@@ -135,17 +135,18 @@ impl Faults {
         within: Duration,
     ) -> Time {
         let turn = imprecision(within) + slowest(h, of) * 2;
-        let mut limit = began + within + turn;
+        let mut latest_end = began + within + turn;
         for s in self.spans.iter().filter(|s| s.kind == FaultKind::Frozen && s.of == Some(of)) {
             // An operation that is submitted during a pause begins when the process resumes.
             if s.from <= began + slowest(h, of) && s.to >= began {
-                limit = limit.max(s.to + within + turn);
+                latest_end = latest_end.max(s.to + within + turn);
             }
-            if s.from <= limit && s.to >= began {
-                limit = limit.max(if s.to == Time(u64::MAX) { s.to } else { s.to + turn });
+            if s.from <= latest_end && s.to >= began {
+                latest_end =
+                    latest_end.max(if s.to == Time(u64::MAX) { s.to } else { s.to + turn });
             }
         }
-        limit
+        latest_end
     }
 
     /// Returns whether an operation that ran `during` this period violates its timeout. A process
@@ -159,8 +160,8 @@ impl Faults {
         within: Duration,
     ) -> bool {
         let on_time = during.end <= during.start + within + imprecision(within);
-        let excused = !on_time && during.end <= self.limit(h, of, during.start, within);
-        tally::violates(invariant, on_time, excused.then_some(Limit::PausedProcess))
+        let excused = !on_time && during.end <= self.latest_end(h, of, during.start, within);
+        tally::violates(invariant, on_time, excused.then_some(Exemption::PausedProcess))
     }
 }
 
@@ -174,10 +175,12 @@ pub(crate) fn imprecision(of: Duration) -> Duration {
 /// incarnation. A slowdown applies to the host, so it also affects processes that start there
 /// later.
 pub(crate) fn slowest(h: &History, incarnation: Incarnation) -> Duration {
-    let host = |l: Incarnation| h.incarnations[l.0].host;
+    let host = |process: Incarnation| h.incarnations[process.0].host;
     let slowed = h.facts.iter().filter_map(|f| match f.event {
         // The fact has no incarnation if nothing was running on the host at that time.
-        EventKind::Slowed(by) if f.incarnation.is_none_or(|l| host(l) == host(incarnation)) => {
+        EventKind::Slowed(by)
+            if f.incarnation.is_none_or(|process| host(process) == host(incarnation)) =>
+        {
             Some(by)
         }
         _ => None,

@@ -33,12 +33,14 @@ impl FromStr for Floors {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let lines = text.lines().map(|l| l.split('#').next().unwrap_or_default().trim());
-        let floors = (1..).zip(lines).filter(|(_, l)| !l.is_empty()).map(|(n, line)| {
-            Floor::parse(line).ok_or_else(|| {
-                format!("line {n}: expected `INVARIANT COUNT PERCENT%`, found {line:?}")
-            })
-        });
+        let lines =
+            text.lines().map(|raw_line| raw_line.split('#').next().unwrap_or_default().trim());
+        let floors =
+            (1..).zip(lines).filter(|(_, raw_line)| !raw_line.is_empty()).map(|(n, line)| {
+                Floor::parse(line).ok_or_else(|| {
+                    format!("line {n}: expected `INVARIANT COUNT PERCENT%`, found {line:?}")
+                })
+            });
         floors.collect::<Result<_, _>>().map(Self)
     }
 }
@@ -63,14 +65,14 @@ impl Floors {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Limit, tally};
+    use super::super::{Exemption, tally};
     use super::*;
 
     #[test]
     fn low_count_low_share_and_absent_invariant_miss_floors() {
         let (_, tally) = tally::collect(|| {
             tally::checked("C5", 3);
-            tally::violates("C5", true, Some(Limit::Backpressure))
+            tally::violates("C5", true, Some(Exemption::Backpressure))
         });
         let missed = |text: &str| text.parse::<Floors>().unwrap().missed(&tally).len();
         assert_eq!(missed("# comment\n\nC5 3 75% # reached"), 0);

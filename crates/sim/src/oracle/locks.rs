@@ -13,7 +13,7 @@
 use super::faults::{FaultKind, FaultSpan, Faults, slowest};
 use super::objects::{Availability, Timeouts};
 use super::primary::Chains;
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, ObjectCall, ObjectRequest, ObjectResult};
 use rgroups_core::services::lock::LockFailure;
@@ -92,11 +92,15 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
     let mut lease_ends: BTreeMap<Incarnation, Time> = BTreeMap::new();
     for f in &h.facts {
         let Some(by) = f.incarnation else { continue };
-        let open = |w: &&mut Attempt<'_>| w.by == by && w.held_until == FOREVER;
+        let open = |lock_attempt: &&mut Attempt<'_>| {
+            lock_attempt.by == by && lock_attempt.held_until == FOREVER
+        };
         // Apply a lease that has expired before processing the current fact.
         if let Some(until) = lease_ends.get(&by).filter(|t| **t <= f.at) {
             let open = attempts.iter_mut().filter(open);
-            open.for_each(|w| w.lease_end = w.lease_end.min(*until));
+            open.for_each(|lock_attempt| {
+                lock_attempt.lease_end = lock_attempt.lease_end.min(*until)
+            });
         }
         match &f.event {
             EventKind::ObjectOpStarted(call)
@@ -126,7 +130,10 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
                 }
             }
             EventKind::Died { .. } | EventKind::Left { .. } => {
-                attempts.iter_mut().filter(open).for_each(|w| w.held_until = f.at);
+                attempts
+                    .iter_mut()
+                    .filter(open)
+                    .for_each(|lock_attempt| lock_attempt.held_until = f.at);
             }
             EventKind::Trace(Trace::Primary {
                 primary_status: PrimaryStatus::Yes, lasts, ..
@@ -135,12 +142,14 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
                 *until = (*until).max(f.at + *lasts);
                 // A renewal that is late by no more than the clock drift was in time according to
                 // the member's own clock, so the lease does not count as expired.
-                let in_time = |w: &&mut Attempt<'_>| f.at.since(w.lease_end) <= DRIFT_TOLERANCE;
+                let in_time = |lock_attempt: &&mut Attempt<'_>| {
+                    f.at.since(lock_attempt.lease_end) <= DRIFT_TOLERANCE
+                };
                 attempts
                     .iter_mut()
                     .filter(open)
                     .filter(in_time)
-                    .for_each(|w| w.lease_end = FOREVER);
+                    .for_each(|lock_attempt| lock_attempt.lease_end = FOREVER);
             }
             EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }) => {
                 lease_ends.insert(by, f.at);
@@ -149,44 +158,58 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
         }
     }
     let faults = Faults::of(h);
-    for w in &mut attempts {
+    for lock_attempt in &mut attempts {
         // The loop above notices an expired lease only at the member's next fact. Apply the expiry
         // here for a member that has no further facts.
-        let last = lease_ends.get(&w.by).copied().unwrap_or(FOREVER);
-        if w.held_until > last && w.ended.is_some() {
-            w.lease_end = w.lease_end.min(last);
+        let last = lease_ends.get(&lock_attempt.by).copied().unwrap_or(FOREVER);
+        if lock_attempt.held_until > last && lock_attempt.ended.is_some() {
+            lock_attempt.lease_end = lock_attempt.lease_end.min(last);
         }
-        let late = |s: &FaultSpan| s.from <= w.held_until && s.to >= w.lease_end;
+        let late =
+            |s: &FaultSpan| s.from <= lock_attempt.held_until && s.to >= lock_attempt.lease_end;
         let stopped = faults.spans().iter().any(|s| {
-            s.of == Some(w.by) && matches!(s.kind, FaultKind::Frozen | FaultKind::Slow) && late(s)
+            s.of == Some(lock_attempt.by)
+                && matches!(s.kind, FaultKind::Frozen | FaultKind::Slow)
+                && late(s)
         });
-        w.paused = stopped || !slowest(h, w.by).is_zero();
+        lock_attempt.paused = stopped || !slowest(h, lock_attempt.by).is_zero();
     }
     attempts
 }
 
 /// K1: a holder whose lease has expired is notified at once, whether or not another member acquires
 /// the lock.
-fn outlives_lease(h: &History, w: &Attempt<'_>) -> Option<Violation> {
-    let until = w.held_until.min(h.facts.last()?.at);
-    let notified = until.since(w.lease_end) <= DRIFT_TOLERANCE;
-    tally::violates("K1", notified, (w.paused && !notified).then_some(Limit::PausedProcess)).then(
-        || {
-            let (name, lock) = (h.name(w.by), &w.call.object);
-            let text =
-                format!("{name} held {lock} until {until}, but its lease ended at {}", w.lease_end);
-            Violation::new("K1", text)
-        },
+fn outlives_lease(h: &History, lock_attempt: &Attempt<'_>) -> Option<Violation> {
+    let until = lock_attempt.held_until.min(h.facts.last()?.at);
+    let notified = until.since(lock_attempt.lease_end) <= DRIFT_TOLERANCE;
+    tally::violates(
+        "K1",
+        notified,
+        (lock_attempt.paused && !notified).then_some(Exemption::PausedProcess),
     )
+    .then(|| {
+        let (name, lock) = (h.name(lock_attempt.by), &lock_attempt.call.object);
+        let text = format!(
+            "{name} held {lock} until {until}, but its lease ended at {}",
+            lock_attempt.lease_end
+        );
+        Violation::new("K1", text)
+    })
 }
 
 /// K1: holds of one lock do not overlap.
 fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
     let (a, b) = (before.attempt, next.attempt);
     let exclusive = a.held_until <= next.from;
-    let unaware = !exclusive && a.paused && a.lease_end <= next.from;
-    let limit = (before.chain != next.chain).then_some(Limit::QuorumRestart);
-    tally::violates("K1", exclusive, limit.or(unaware.then_some(Limit::PausedProcess))).then(|| {
+    // A paused holder whose lease expired before the next grant could not notice the loss in time.
+    let expired_while_paused = !exclusive && a.paused && a.lease_end <= next.from;
+    let exemption = (before.chain != next.chain).then_some(Exemption::QuorumRestart);
+    tally::violates(
+        "K1",
+        exclusive,
+        exemption.or(expired_while_paused.then_some(Exemption::PausedProcess)),
+    )
+    .then(|| {
         let (first, second, from) = (h.name(a.by), h.name(b.by), next.from);
         let text = format!(
             "{second} acquired {lock} at {from}, but {first} held it until {}",
@@ -198,8 +221,8 @@ fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Optio
 
 /// K2: each grant has a higher fencing token than the previous one.
 fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
-    let limit = (before.chain != next.chain).then_some(Limit::FencingTokenReset);
-    tally::violates("K2", next.token > before.token, limit).then(|| {
+    let exemption = (before.chain != next.chain).then_some(Exemption::FencingTokenReset);
+    tally::violates("K2", next.token > before.token, exemption).then(|| {
         let (a, b) = (h.name(before.attempt.by), h.name(next.attempt.by));
         let (before, next) = (before.token, next.token);
         let text = format!("{b} acquired {lock} with token {next:#x} after {a} with {before:#x}");
@@ -212,14 +235,23 @@ fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<
 fn late(h: &History, attempts: &[Attempt<'_>]) -> Vec<Violation> {
     const TRY_LOCK_TIMEOUT: rgroups_core::Duration = rgroups_core::Duration::from_secs(10);
     let timeouts = Timeouts::of(h);
-    let within =
-        |w: &Attempt<'_>| if w.call.within.is_zero() { TRY_LOCK_TIMEOUT } else { w.call.within };
-    let late = attempts
-        .iter()
-        .filter(|w| timeouts.is_late("K4", w.by, (w.begun, w.ended.map(|(at, _)| at)), within(w)));
-    late.map(|w| {
-        let (name, within) = (h.name(w.by), within(w));
-        let text = format!("{name} exceeded the timeout of {within:?} on lock {}", w.call.object);
+    let within = |lock_attempt: &Attempt<'_>| {
+        if lock_attempt.call.within.is_zero() { TRY_LOCK_TIMEOUT } else { lock_attempt.call.within }
+    };
+    let late = attempts.iter().filter(|lock_attempt| {
+        timeouts.is_late(
+            "K4",
+            lock_attempt.by,
+            (lock_attempt.begun, lock_attempt.ended.map(|(at, _)| at)),
+            within(lock_attempt),
+        )
+    });
+    late.map(|lock_attempt| {
+        let (name, within) = (h.name(lock_attempt.by), within(lock_attempt));
+        let text = format!(
+            "{name} exceeded the timeout of {within:?} on lock {}",
+            lock_attempt.call.object
+        );
         Violation::new("K4", text)
     })
     .collect()
@@ -228,14 +260,19 @@ fn late(h: &History, attempts: &[Attempt<'_>]) -> Vec<Violation> {
 /// K3: after convergence, a member of the primary view acquires every lock that it waits for.
 fn unavailable(h: &History, members: u64, attempts: &[Attempt<'_>]) -> Vec<Violation> {
     let availability = Availability::of(h, members);
-    let refused = attempts.iter().filter_map(|w| {
-        let (_, result) = w.ended?;
-        availability.violates("K3", w.begun, result.is_ok()).then_some((w, result))
+    let refused = attempts.iter().filter_map(|lock_attempt| {
+        let (_, result) = lock_attempt.ended?;
+        availability
+            .violates("K3", lock_attempt.begun, result.is_ok())
+            .then_some((lock_attempt, result))
     });
     refused
-        .map(|(w, why)| {
-            let text =
-                format!("{} failed to acquire lock {}: {why:?}", h.name(w.by), w.call.object);
+        .map(|(lock_attempt, why)| {
+            let text = format!(
+                "{} failed to acquire lock {}: {why:?}",
+                h.name(lock_attempt.by),
+                lock_attempt.call.object
+            );
             Violation::new("K3", text)
         })
         .collect()

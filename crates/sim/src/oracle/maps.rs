@@ -8,7 +8,7 @@
 //! latest replica, the map is reset, and from then on only the equality of the replicas is checked.
 
 use super::objects::{Availability, not_linearizable};
-use super::{Limit, Violation, primary};
+use super::{Exemption, Violation, primary};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MapEnd, MapFact};
 use crate::linear;
@@ -27,9 +27,11 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
     if facts(h).next().is_none() {
         return Vec::new();
     }
-    let restart = primary::new_chain_start(h).map(|at| (at, Limit::QuorumRestart));
-    let reset =
-        restart.into_iter().chain(replicas_lost_at(h).map(|at| (at, Limit::LostReplicas))).min();
+    let restart = primary::new_chain_start(h).map(|at| (at, Exemption::QuorumRestart));
+    let reset = restart
+        .into_iter()
+        .chain(replicas_lost_at(h).map(|at| (at, Exemption::LostReplicas)))
+        .min();
     let availability = Availability::of(h, members);
     let is_primary = primary::lost_majority(h, members).is_none();
     let mut problems = Vec::new();
@@ -100,6 +102,8 @@ pub fn replicas_lost_at(h: &History) -> Option<Time> {
                 let (_, view) = h.views_of(incarnation).into_iter().find(|(_, v)| v.id == *id)?;
                 let latest =
                     view.members.iter().filter_map(|m| in_sync.get(&h.incarnation_of(*m)?)).max();
+                // No member of this newer view has a replica as recent as the last acknowledged
+                // change.
                 if latest.copied() < acknowledged_in && Some(*id) > acknowledged_in {
                     return Some(at);
                 }

@@ -10,7 +10,7 @@
 //! have joined and left.
 
 use super::faults::member_violation;
-use super::{Conditions, Limit, Violation, exclusions, tally};
+use super::{Conditions, Exemption, Violation, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
@@ -93,16 +93,16 @@ fn below_ceiling(
 ) -> Option<Violation> {
     let ceiling = multicast_ceiling(c);
     let held: u64 = list.iter().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum();
-    tally::violates("F1", held <= ceiling, excess_limit(held, ceiling, exempt)).then(|| {
+    tally::violates("F1", held <= ceiling, excess_exemption(held, ceiling, exempt)).then(|| {
         let text =
             format!("{} holds {held} bytes of multicasts, limit {ceiling}", h.name(incarnation));
         Violation::new("F1", text)
     })
 }
 
-/// Returns the limit that applies if `held` exceeds `ceiling` by at most `exempt` bytes.
-fn excess_limit(held: u64, ceiling: u64, exempt: u64) -> Option<Limit> {
-    (held > ceiling && held <= ceiling + exempt).then_some(Limit::ExcludedReceiver)
+/// Returns the exemption that applies if `held` exceeds `ceiling` by at most `exempt` bytes.
+fn excess_exemption(held: u64, ceiling: u64, exempt: u64) -> Option<Exemption> {
+    (held > ceiling && held <= ceiling + exempt).then_some(Exemption::ExcludedReceiver)
 }
 
 /// Returns the maximum size of the multicasts that a member may retain, in bytes.
@@ -132,7 +132,7 @@ fn all_buffers(
     let peers = (h.incarnations.len() as u64).max(c.members);
     let each = POOLS * SENT_RECEIVED_AND_GRANTED_IN_ADVANCE * (c.max_credits + c.largest_message);
     let ceiling = multicast_ceiling(c) + peers * each;
-    tally::violates("F2", sum <= ceiling, excess_limit(sum, ceiling, exempt)).then(|| {
+    tally::violates("F2", sum <= ceiling, excess_exemption(sum, ceiling, exempt)).then(|| {
         let text = format!("{} buffers {sum} bytes, limit {ceiling}", h.name(incarnation));
         Violation::new("F2", text)
     })
@@ -166,7 +166,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
             EventKind::Left { .. } => {
                 tally::checked("F5", 1);
                 if let Some((connections, timer)) =
-                    last.get(&incarnation).filter(|l| **l != (0, false))
+                    last.get(&incarnation).filter(|handles_held| **handles_held != (0, false))
                 {
                     let text = format!("{connections} open connections (timer set: {timer})");
                     found.push(member_violation(

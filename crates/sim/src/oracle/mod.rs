@@ -21,9 +21,9 @@ pub mod credits;
 pub mod delivery;
 pub mod departures;
 mod exclusions;
+mod exemption;
 mod faults;
 pub mod floors;
-mod limit;
 pub mod locks;
 pub mod maps;
 pub mod memory;
@@ -50,7 +50,7 @@ pub mod views;
 pub mod windows;
 pub mod wire;
 
-pub use limit::Limit;
+pub use exemption::Exemption;
 
 use crate::history::{EventKind, History, Phase};
 use bounds::Bounds;
@@ -177,7 +177,7 @@ fn livelocks_and_panics(h: &History) -> Vec<Violation> {
     };
     let found = h.facts.iter().filter_map(|f| {
         let (invariant, text) = of(&f.event)?;
-        let name = f.incarnation.map_or("-", |l| h.name(l));
+        let name = f.incarnation.map_or("-", |member| h.name(member));
         Some(Violation::new(invariant, format!("{name} at {}: {text}", f.at)))
     });
     found.collect()
@@ -301,7 +301,7 @@ pub(crate) mod fixtures {
     }
 
     pub(crate) fn view(n: u64, creator: Incarnation, members: &[Incarnation]) -> View {
-        let members: Vec<Uuid> = members.iter().map(|l| id(*l)).collect();
+        let members: Vec<Uuid> = members.iter().map(|member| id(*member)).collect();
         View::new(n, id(creator), members)
     }
 
@@ -320,7 +320,7 @@ pub(crate) mod fixtures {
         let m = MessageId(h.messages.len() as u32);
         h.messages.push(SentMessage {
             sender: from,
-            to: to.map(|l| vec![id(l)]),
+            to: to.map(|member| vec![id(member)]),
             ordered: true,
             reliable: true,
             no_fc: false,

@@ -2,7 +2,7 @@
 //! linearizability.
 
 use super::faults::Faults;
-use super::{Limit, primary, tally};
+use super::{Exemption, primary, tally};
 use crate::connections::Incarnation;
 use crate::history::{History, Phase};
 use crate::linear::Verdict;
@@ -39,20 +39,20 @@ impl<'a> Timeouts<'a> {
 pub(super) struct Availability {
     /// The time of convergence, if the run reached it.
     since: Option<Time>,
-    /// The documented limit that excuses failures, if no primary view can form.
-    limit: Option<Limit>,
+    /// The documented exemption that excuses failures, if no primary view can form.
+    exemption: Option<Exemption>,
 }
 
 impl Availability {
     pub(super) fn of(h: &History, members: u64) -> Self {
         let since = h.phase(Phase::Converged).map(|i| h.facts[i].at);
-        Self { since, limit: primary::lost_majority(h, members) }
+        Self { since, exemption: primary::lost_majority(h, members) }
     }
 
     /// Returns whether the outcome of an operation that began at `begun` is a violation.
     pub(super) fn violates(&self, invariant: &'static str, begun: Time, succeeded: bool) -> bool {
         self.since.is_some_and(|at| begun >= at)
-            && tally::violates(invariant, succeeded, self.limit)
+            && tally::violates(invariant, succeeded, self.exemption)
     }
 }
 
@@ -62,17 +62,17 @@ impl Availability {
 /// before the reset must still be linearizable.
 pub(super) fn not_linearizable(
     invariant: &'static str,
-    reset: Option<(Time, Limit)>,
+    reset: Option<(Time, Exemption)>,
     check: impl Fn(Time) -> Verdict,
 ) -> Option<String> {
     let full_verdict = check(Time(u64::MAX));
     let verdict = match reset {
-        Some((at, limit)) if !matches!(full_verdict, Verdict::Linearizable) => {
-            tally::violates(invariant, false, Some(limit));
+        Some((at, exemption)) if !matches!(full_verdict, Verdict::Linearizable) => {
+            tally::violates(invariant, false, Some(exemption));
             check(at)
         }
-        Some((_, limit)) => {
-            tally::violates(invariant, true, Some(limit));
+        Some((_, exemption)) => {
+            tally::violates(invariant, true, Some(exemption));
             full_verdict
         }
         None => full_verdict,

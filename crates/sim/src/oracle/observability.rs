@@ -4,7 +4,7 @@
 //! sender learns which members it is waiting for.
 
 use super::faults::{member_violation, run_lasted_until};
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Trace, Uuid};
@@ -17,7 +17,9 @@ const MAX_SILENT_WAIT: Duration = Duration::from_secs(5);
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     h.all_incarnations()
-        .flat_map(|l| [unexplained_exclusion(h, l), hidden_merge(h, l), unreported_block(h, l)])
+        .flat_map(|member| {
+            [unexplained_exclusion(h, member), hidden_merge(h, member), unreported_block(h, member)]
+        })
         .flatten()
         .collect()
 }
@@ -26,7 +28,8 @@ pub fn check(h: &History) -> Vec<Violation> {
 /// was notified of the suspicion.
 fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violation> {
     let is_explained = |m: Uuid, until: usize| {
-        let leaves = h.incarnation_of(m).and_then(|l| h.leave_of(l)).is_some_and(|i| i < until);
+        let leaves =
+            h.incarnation_of(m).and_then(|member| h.leave_of(member)).is_some_and(|i| i < until);
         leaves
             || h.facts.iter().enumerate().any(|(i, f)| match f.event {
                 EventKind::SuspectNotified(suspect) => suspect == m && i < until,
@@ -45,13 +48,14 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
         // A new coordinator that missed the view in which a member joined never knew of that
         // member. Its next view omits the member without any suspicion, so the case is exempt.
         let of_creator = h.views_of(h.incarnation_of(view.id.creator)?);
-        let rival =
+        let is_rival_merge =
             |v: &rgroups_core::View| v.is_merge() && v.id.id == before.id.id && v.id != before.id;
-        let follows = follows && !of_creator.iter().any(|(_, v)| rival(v));
-        let knew = |m: Uuid| of_creator.iter().any(|(_, v)| v.id.id < view.id.id && v.contains(m));
+        let follows = follows && !of_creator.iter().any(|(_, v)| is_rival_merge(v));
+        let creator_knew =
+            |m: Uuid| of_creator.iter().any(|(_, v)| v.id.id < view.id.id && v.contains(m));
         let removed = before.without(view).into_iter().find(|m| {
-            let limit = (!follows || !knew(*m)).then_some(Limit::ConcurrentViews);
-            tally::violates("N1", is_explained(*m, *at), limit)
+            let exemption = (!follows || !creator_knew(*m)).then_some(Exemption::ConcurrentViews);
+            tally::violates("N1", is_explained(*m, *at), exemption)
         })?;
         let text =
             format!("lost {} in view {} without a reported cause", h.name_of(removed), view.id.id);
@@ -69,7 +73,8 @@ fn hidden_merge(h: &History, incarnation: Incarnation) -> Option<Violation> {
         // ordinary view. Only a member that had installed a view with this one must return by a
         // merge.
         let had_view = |m: Uuid| {
-            let its_views = h.incarnation_of(m).map(|l| h.views_of(l)).unwrap_or_default();
+            let its_views =
+                h.incarnation_of(m).map(|member| h.views_of(member)).unwrap_or_default();
             its_views.iter().any(|(_, v)| v.id.id <= before.id.id && v.contains(h.id(incarnation)))
         };
         let returned = view.without(before).into_iter().find(|m| {
@@ -90,18 +95,25 @@ fn unreported_block(h: &History, incarnation: Incarnation) -> Option<Violation> 
     h.facts_of(incarnation).find_map(|(i, f)| {
         let EventKind::Trace(Trace::Blocked { pool, .. }) = f.event else { return None };
         let soon = h.facts[i..].iter().take_while(|g| g.at <= f.at + MAX_SILENT_WAIT);
-        let ends = soon.filter(|g| g.incarnation == f.incarnation).any(|g| match &g.event {
-            EventKind::Blocked(_, by) => !by.is_empty(),
-            EventKind::Trace(Trace::Unblocked { pool: p }) => *p == pool,
-            EventKind::Trace(Trace::Credited { pool: p, .. }) => {
-                *p == pool && g.at > f.at + MAX_SILENT_WAIT / 2
-            }
-            EventKind::Died { .. } | EventKind::LeaveRequested | EventKind::Frozen(true) => true,
-            _ => false,
-        });
+        // The wait is accounted for if, within `MAX_SILENT_WAIT`, an event names the blocking
+        // members, the queue is unblocked, credit arrives in the second half of that time, or the
+        // member stops.
+        let is_accounted_for =
+            soon.filter(|g| g.incarnation == f.incarnation).any(|g| match &g.event {
+                EventKind::Blocked(_, by) => !by.is_empty(),
+                EventKind::Trace(Trace::Unblocked { pool: p }) => *p == pool,
+                EventKind::Trace(Trace::Credited { pool: p, .. }) => {
+                    *p == pool && g.at > f.at + MAX_SILENT_WAIT / 2
+                }
+                EventKind::Died { .. } | EventKind::LeaveRequested | EventKind::Frozen(true) => {
+                    true
+                }
+                _ => false,
+            });
         let text = || format!("has waited for credit since {} without an event", f.at);
-        (run_lasted_until(h, f.at + MAX_SILENT_WAIT) && tally::violates("N1", ends, None))
-            .then(|| member_violation(h, "N1", incarnation, &text()))
+        (run_lasted_until(h, f.at + MAX_SILENT_WAIT)
+            && tally::violates("N1", is_accounted_for, None))
+        .then(|| member_violation(h, "N1", incarnation, &text()))
     })
 }
 

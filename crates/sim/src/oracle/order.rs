@@ -4,7 +4,7 @@
 //! sequence of views. Loss and duplication are covered by the `delivery` (C1 to C6) and `sequencer`
 //! (D2) oracles.
 
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::types::capabilities;
@@ -24,7 +24,7 @@ struct ViewPeriod {
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let incarnations: Vec<(Incarnation, Vec<ViewPeriod>)> =
-        h.all_incarnations().map(|l| (l, periods(h, l))).collect();
+        h.all_incarnations().map(|member| (member, periods(h, member))).collect();
     let mut found = Vec::new();
     for (i, (a, of_a)) in incarnations.iter().enumerate() {
         for (b, of_b) in &incarnations[i + 1..] {
@@ -39,11 +39,11 @@ pub fn check(h: &History) -> Vec<Violation> {
             );
             if !tail.is_empty() {
                 let same = common_spans.iter().all(|(x, y)| difference(h, *a, x, *b, y).is_none());
-                tally::violates("D1", same, Some(Limit::NoTailRepair));
+                tally::violates("D1", same, Some(Exemption::NoTailRepair));
             }
             if common_spans.len() > 1 {
                 let same = difference(h, *a, &all(of_a), *b, &all(of_b)).is_none();
-                tally::violates("D1", same, Some(Limit::SeparatedMembers));
+                tally::violates("D1", same, Some(Exemption::SeparatedMembers));
             }
         }
     }
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn same_order_with_gaps_passes() {
         let mut h = together();
-        let all: Vec<MessageId> = [A, B, C].map(|l| send(&mut h, l, None)).into();
+        let all: Vec<MessageId> = [A, B, C].map(|member| send(&mut h, member, None)).into();
         all.iter().for_each(|m| deliver(&mut h, A, *m));
         [all[0], all[2]].into_iter().for_each(|m| deliver(&mut h, B, m));
         assert!(check(&h).is_empty());

@@ -7,7 +7,7 @@
 
 use super::convergence::alive_at;
 use super::faults::Faults;
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use rgroups_core::protocols::primary::PrimaryPolicy;
@@ -88,7 +88,10 @@ impl Chains {
 
     /// Returns the chain of the last view that this incarnation trusted to be primary, up to `at`.
     pub(super) fn at(&self, incarnation: Incarnation, at: Time) -> Option<usize> {
-        let last = self.leases.iter().rfind(|t| t.incarnation == incarnation && t.from <= at)?;
+        let last = self
+            .leases
+            .iter()
+            .rfind(|held_lease| held_lease.incarnation == incarnation && held_lease.from <= at)?;
         self.by_view.get(&last.view).copied()
     }
 }
@@ -140,7 +143,8 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
         {
             let follows = |v: &View| v.id > view.id && v.members.iter().any(|m| view.contains(*m));
             let successor = formed.iter().position(|(_, v)| follows(v));
-            let place = successor.filter(|_| leases(h).iter().all(|t| t.view != view.id));
+            let place =
+                successor.filter(|_| leases(h).iter().all(|held_lease| held_lease.view != view.id));
             formed.insert(place.unwrap_or(formed.len()), (i, view));
         }
     }
@@ -153,15 +157,19 @@ fn overlapping_primaries(h: &History, leases: &[Lease]) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut newest: Option<&Lease> = None;
     let mut sorted: Vec<&Lease> = leases.iter().collect();
-    sorted.sort_by_key(|t| t.from);
+    sorted.sort_by_key(|held_lease| held_lease.from);
     // For each view, the earlier period that ends last. Only that one needs to be checked for
     // overlap.
     let mut ends: BTreeMap<ViewId, &Lease> = BTreeMap::new();
-    for t in sorted {
-        if newest.is_some_and(|n| n.view != t.view) || newest.is_none() {
-            let other = ends.values().filter(|e| e.view != t.view).find(|e| {
-                let restarted = chains.get(&e.view) != chains.get(&t.view);
-                tally::violates("P1", e.to <= t.from, restarted.then_some(Limit::QuorumRestart))
+    for held_lease in sorted {
+        if newest.is_some_and(|n| n.view != held_lease.view) || newest.is_none() {
+            let other = ends.values().filter(|e| e.view != held_lease.view).find(|e| {
+                let restarted = chains.get(&e.view) != chains.get(&held_lease.view);
+                tally::violates(
+                    "P1",
+                    e.to <= held_lease.from,
+                    restarted.then_some(Exemption::QuorumRestart),
+                )
             });
             if let Some(o) = other {
                 found.push(Violation::new(
@@ -171,17 +179,17 @@ fn overlapping_primaries(h: &History, leases: &[Lease]) -> Vec<Violation> {
                         h.name(o.incarnation),
                         o.view.id,
                         o.to,
-                        h.name(t.incarnation),
-                        t.view.id,
-                        t.from
+                        h.name(held_lease.incarnation),
+                        held_lease.view.id,
+                        held_lease.from
                     ),
                 ));
             }
         }
-        newest = Some(t);
-        let end = ends.entry(t.view).or_insert(t);
-        if t.to > end.to {
-            *end = t;
+        newest = Some(held_lease);
+        let end = ends.entry(held_lease.view).or_insert(held_lease);
+        if held_lease.to > end.to {
+            *end = held_lease;
         }
     }
     found
@@ -211,9 +219,13 @@ fn voters(view: &View, counts: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
 pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
     let mut since: BTreeMap<Incarnation, Time> = BTreeMap::new();
     let mut periods = Vec::new();
-    for t in leases(h).iter().filter(|_| h.primary.minority != Minority::Report) {
-        let from = since.insert(t.incarnation, t.to).unwrap_or(Time::ZERO);
-        periods.extend((from < t.from).then_some((t.incarnation, from, t.from)));
+    for held_lease in leases(h).iter().filter(|_| h.primary.minority != Minority::Report) {
+        let from = since.insert(held_lease.incarnation, held_lease.to).unwrap_or(Time::ZERO);
+        periods.extend((from < held_lease.from).then_some((
+            held_lease.incarnation,
+            from,
+            held_lease.from,
+        )));
     }
     periods
 }
@@ -223,13 +235,14 @@ pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
 /// of a new chain has no predecessor.
 fn broken_chain(h: &History) -> Vec<Violation> {
     let formed = formed(h);
-    let left_before =
-        |m: &Uuid, i: usize| h.incarnation_of(*m).is_some_and(|l| has_asked_to_leave(h, l, i));
+    let left_before = |m: &Uuid, i: usize| {
+        h.incarnation_of(*m).is_some_and(|member| has_asked_to_leave(h, member, i))
+    };
     let mut found = Vec::new();
     for (i, pair) in formed.windows(2).enumerate() {
         let [(last_at, last), (at, next)] = pair else { continue };
         let Some(related) = parent(h, &formed, i + 1) else {
-            tally::violates("P2", false, Some(Limit::QuorumRestart));
+            tally::violates("P2", false, Some(Exemption::QuorumRestart));
             continue;
         };
         // After a restart has begun a new chain, the old chain may continue alongside it. The
@@ -240,11 +253,15 @@ fn broken_chain(h: &History) -> Vec<Violation> {
         // view was first installed. It counts even if it left before the last member voted.
         let installed = first_installed(h, next.id).unwrap_or(*at);
         let base = voters(before, |m| match next.contains(m) {
-            true => !h.incarnation_of(m).is_some_and(|l| has_given_up_vote(h, l, installed)),
+            true => {
+                !h.incarnation_of(m).is_some_and(|member| has_given_up_vote(h, member, installed))
+            }
             false => !left_before(&m, *at),
         });
         let retained = base.iter().filter(|m| next.contains(**m)).count();
         tally::checked("P2", 1);
+        // The view number must increase, and the policy must allow the succession unless no voter
+        // remains.
         if next.id.id <= before.id.id || (!may_succeed(h, &base, &next.members) && !base.is_empty())
         {
             let text = format!(
@@ -263,23 +280,28 @@ fn first_installed(h: &History, view: ViewId) -> Option<usize> {
     h.facts.iter().position(|f| matches!(&f.event, EventKind::View(v) if v.id == view))
 }
 
-/// Returns the limit that applies if the members that are alive at rest cannot form a primary view.
+/// Returns the exemption that applies if the members that are alive at rest cannot form a primary
+/// view.
 ///
 /// That is the case if they are fewer than the founding quorum, or not a majority of a view that
 /// they must succeed. They must succeed the last primary view that one of them trusted, and each
 /// later view that may have become primary.
-pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
+pub(super) fn lost_majority(h: &History, members: u64) -> Option<Exemption> {
     let rest = h.phase(Phase::AtRest)?;
     let alive = alive_at(h, rest);
-    let survivors: Vec<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
+    let survivors: Vec<Uuid> = alive.iter().map(|member| h.id(*member)).collect();
     let quorum = members as usize / 2 + 1;
-    let last = leases(h).iter().filter(|t| alive.contains(&t.incarnation)).map(|t| t.view).max();
+    let last = leases(h)
+        .iter()
+        .filter(|held_lease| alive.contains(&held_lease.incarnation))
+        .map(|held_lease| held_lease.view)
+        .max();
     let needs_quorum = last.is_none() || h.primary.policy == PrimaryPolicy::StaticQuorum;
     if needs_quorum && survivors.len() < quorum {
-        return Some(Limit::LostMajority);
+        return Some(Exemption::LostMajority);
     }
     let mut views: Vec<Arc<View>> =
-        alive.iter().flat_map(|l| h.views_of(*l)).map(|v| v.1).collect();
+        alive.iter().flat_map(|member| h.views_of(*member)).map(|v| v.1).collect();
     views.retain(|v| Some(v.id) >= last);
     views.sort_by_key(|v| v.id);
     let faults = Faults::of(h);
@@ -292,8 +314,8 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
             return false;
         };
         let last_view = h.views_of(incarnation).pop();
-        let has_excluded = |l: &Incarnation| {
-            let views = h.views_of(*l);
+        let has_excluded = |member: &Incarnation| {
+            let views = h.views_of(*member);
             let mut earlier = views.iter().rev().filter(|(i, _)| *i < leave_began);
             earlier.next().is_some_and(|(_, v)| !v.contains(m))
                 && earlier.any(|(_, v)| v.contains(m))
@@ -309,11 +331,12 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     // A later view that did not retain enough members of the last primary view cannot have become
     // primary, so the survivors need not succeed it.
     let base = views.iter().find(|v| Some(v.id) == last);
-    let left = |m: Uuid| h.incarnation_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
+    let left =
+        |m: Uuid| h.incarnation_of(m).is_some_and(|member| has_asked_to_leave(h, member, rest));
     let succeeds =
         |b: &View, v: &View| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members);
     let formed = formed(h);
-    let blocks = |v: &View| {
+    let prevents_primary = |v: &View| {
         if base.is_none_or(|b| succeeds(b, v)) && is_lost(v) {
             return true;
         }
@@ -325,15 +348,15 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
             None => v.members.len() >= quorum && is_lost(v),
         }
     };
-    if views.iter().any(|v| blocks(v)) {
-        return Some(Limit::LostMajority);
+    if views.iter().any(|v| prevents_primary(v)) {
+        return Some(Exemption::LostMajority);
     }
     // Survivors from two different chains must succeed the last view of both chains, which may be
     // impossible, so the case is exempt.
     let chains = Chains::of(h);
     let of_survivors: Vec<usize> =
-        alive.iter().filter_map(|l| chains.at(*l, h.facts[rest].at)).collect();
-    of_survivors.windows(2).any(|pair| pair[0] != pair[1]).then_some(Limit::QuorumRestart)
+        alive.iter().filter_map(|member| chains.at(*member, h.facts[rest].at)).collect();
+    of_survivors.windows(2).any(|pair| pair[0] != pair[1]).then_some(Exemption::QuorumRestart)
 }
 
 /// Returns whether the member gave up its vote before position `end`. A closing member keeps its
@@ -354,15 +377,19 @@ fn not_primary_at_rest(h: &History, members: u64, leases: &[Lease]) -> Vec<Viola
     let has_primary =
         h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })));
     let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary) else { return Vec::new() };
-    let (at, limit) = (h.facts[rest].at, lost_majority(h, members));
-    let is_present =
-        |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > rest) && !h.views_of(*l).is_empty();
-    let trusts =
-        |l: &Incarnation| leases.iter().any(|t| t.incarnation == *l && t.from <= at && at < t.to);
+    let (at, exemption) = (h.facts[rest].at, lost_majority(h, members));
+    let is_present = |member: &Incarnation| {
+        h.departure_of(*member).is_none_or(|i| i > rest) && !h.views_of(*member).is_empty()
+    };
+    let trusts = |member: &Incarnation| {
+        leases.iter().any(|held_lease| {
+            held_lease.incarnation == *member && held_lease.from <= at && at < held_lease.to
+        })
+    };
     h.all_incarnations()
-        .filter(|l| is_present(l) && tally::violates("P3", trusts(l), limit))
-        .map(|l| {
-            let text = format!("{} does not consider its view primary at rest", h.name(l));
+        .filter(|member| is_present(member) && tally::violates("P3", trusts(member), exemption))
+        .map(|member| {
+            let text = format!("{} does not consider its view primary at rest", h.name(member));
             Violation::new("P3", text)
         })
         .collect()
@@ -540,7 +567,9 @@ mod tests {
         for (crashed, expected) in [(&[C][..], vec!["P3"]), (&[B, C], vec![])] {
             let mut h = together();
             report_primary(&mut h, A, 3, A, 1);
-            crashed.iter().for_each(|l| push(&mut h, *l, EventKind::Died { power_off: false }));
+            crashed
+                .iter()
+                .for_each(|member| push(&mut h, *member, EventKind::Died { power_off: false }));
             phase(&mut h, Phase::AtRest);
             assert_eq!(names(&check(&h, 3)), expected);
         }
@@ -577,7 +606,9 @@ mod tests {
                 add(&mut h, incarnation, name);
             }
             install(&mut h, d, 4, A, &[A, B, d, e, f]);
-            crashed.iter().for_each(|l| push(&mut h, *l, EventKind::Died { power_off: false }));
+            crashed
+                .iter()
+                .for_each(|member| push(&mut h, *member, EventKind::Died { power_off: false }));
             phase(&mut h, Phase::AtRest);
             assert_eq!(lost_majority(&h, 3).is_some(), excused, "{crashed:?}");
         }

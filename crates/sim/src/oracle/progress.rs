@@ -5,7 +5,7 @@ use super::bounds::Bounds;
 use super::convergence::alive_at;
 use super::faults::{FaultKind, Faults, member_violation, position_after, run_lasted_until};
 use super::timeliness::view_at;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History};
 use crate::network::Host;
@@ -26,10 +26,10 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             down_links = links;
         }
         let deadline = change.at + bounds.view_change() + bounds.merge();
-        let lasts = changes.get(i + 1).is_none_or(|next| next.at > deadline);
+        let partition_lasts = changes.get(i + 1).is_none_or(|next| next.at > deadline);
         let mut others = faults.spans().iter().filter(|s| s.kind != FaultKind::Split);
         let other_fault = others.any(|s| s.from <= deadline && s.to > change.at);
-        if !down_links.is_empty() && lasts && run_lasted_until(h, deadline) {
+        if !down_links.is_empty() && partition_lasts && run_lasted_until(h, deadline) {
             found.extend(sides_converge(h, down_links, deadline, other_fault));
         }
     }
@@ -64,31 +64,33 @@ fn sides_converge(
     };
     // Sides are undefined if links are down in one direction only, or between some pairs only.
     let partial = !alive.iter().all(|a| side(*a).iter().all(|b| side(*b) == side(*a)));
-    let limit = partial.then_some(Limit::PartialConnectivity);
-    let limit = limit.or(other_fault.then_some(Limit::DeadlinesDuringFaults));
+    let exemption = partial.then_some(Exemption::PartialConnectivity);
+    let exemption = exemption.or(other_fault.then_some(Exemption::DeadlinesDuringFaults));
     let is_settled = |incarnation: Incarnation| {
-        let expected: BTreeSet<Uuid> = side(incarnation).into_iter().map(|l| h.id(l)).collect();
+        let expected: BTreeSet<Uuid> =
+            side(incarnation).into_iter().map(|member| h.id(member)).collect();
         let view = view_at(h, incarnation, at);
-        side(incarnation).into_iter().all(|l| view_at(h, l, at) == view)
+        side(incarnation).into_iter().all(|member| view_at(h, member, at) == view)
             && view.is_some_and(|v| expected == v.members.iter().copied().collect())
     };
     let text = format!("has not converged with its side of the partition at {at}");
-    let unsettled = alive.iter().filter(|l| tally::violates("B3", is_settled(**l), limit));
-    unsettled.map(|l| member_violation(h, "B3", *l, &text)).collect()
+    let unsettled =
+        alive.iter().filter(|member| tally::violates("B3", is_settled(**member), exemption));
+    unsettled.map(|member| member_violation(h, "B3", *member, &text)).collect()
 }
 
 /// B4: a member installs at most five views, plus four per change and four per elapsed failure
 /// detection period.
 fn excessive_views(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
-    let limit = |at: Time| {
+    let max_views = |at: Time| {
         let rounds = at.since(Time::ZERO).div_duration_f64(bounds.detection) as usize;
         5 + 4 * (changes.partition_point(|f| f.at <= at) + rounds)
     };
-    let storm = |incarnation| {
+    let check_member = |incarnation| {
         let times = h.views_of(incarnation).into_iter().map(|(i, _)| h.facts[i].at);
         let (views, at) = (1..)
             .zip(times)
-            .find(|(views, at)| tally::violates("B4", *views <= limit(*at), None))?;
+            .find(|(views, at)| tally::violates("B4", *views <= max_views(*at), None))?;
         Some(member_violation(
             h,
             "B4",
@@ -96,7 +98,7 @@ fn excessive_views(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Viola
             &format!("installed too many views: {views} by {at}"),
         ))
     };
-    h.all_incarnations().filter_map(storm).collect()
+    h.all_incarnations().filter_map(check_member).collect()
 }
 
 #[cfg(test)]

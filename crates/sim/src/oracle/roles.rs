@@ -4,7 +4,7 @@
 use super::bounds::Bounds;
 use super::convergence::alive_at;
 use super::faults::{Faults, member_violation};
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::transcript;
@@ -86,14 +86,14 @@ fn divergence(
     let of_both = |incarnation: &Incarnation| {
         v.view.contains(h.id(*incarnation)) && w.view.contains(h.id(*incarnation))
     };
-    let in_v = v.by.iter().filter(|(l, _)| of_both(l));
+    let in_v = v.by.iter().filter(|(member, _)| of_both(member));
     let pairs = in_v.flat_map(|(p, at)| {
-        let in_w = w.by.iter().filter(|(l, _)| of_both(l));
+        let in_w = w.by.iter().filter(|(member, _)| of_both(member));
         in_w.map(move |(q, then)| (*p, *q, *at, *then))
     });
     let (p, q, ..) = pairs.into_iter().find(|(_, _, at, then)| {
         let disturbed = !is_undisturbed(*at.min(then), *at.max(then));
-        tally::violates("A7", false, disturbed.then_some(Limit::ConcurrentViews))
+        tally::violates("A7", false, disturbed.then_some(Exemption::ConcurrentViews))
     })?;
     let (a, b) = (transcript::view(&v.view, h), transcript::view(&w.view, h));
     let text = format!("{} installed {a} and {} {b} without a fault", h.name(p), h.name(q));
@@ -107,10 +107,14 @@ fn one_coordinator(h: &History, position: usize) -> Vec<Violation> {
         let views = h.views_of(incarnation);
         let Some((_, view)) = views.iter().rev().find(|(i, _)| *i < position) else { continue };
         let first = view.coordinator() == h.id(incarnation);
-        let acts = role_at(h, incarnation, position) == Some("coordinator");
-        if tally::violates("A16", first == acts, None) {
+        let acts_as_coordinator = role_at(h, incarnation, position) == Some("coordinator");
+        if tally::violates("A16", first == acts_as_coordinator, None) {
             let shown = transcript::view(view, h);
-            let role = if acts { "acts as coordinator" } else { "does not act as coordinator" };
+            let role = if acts_as_coordinator {
+                "acts as coordinator"
+            } else {
+                "does not act as coordinator"
+            };
             found.push(member_violation(h, "A16", incarnation, &format!("{role} of {shown}")));
         }
     }

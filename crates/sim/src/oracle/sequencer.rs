@@ -11,7 +11,7 @@ use super::faults::{Faults, run_lasted_until};
 use super::synchrony::sent_in;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, delivery, tally};
+use super::{Conditions, Exemption, Violation, delivery, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::{Time, Trace, View, ViewId};
@@ -21,9 +21,10 @@ use std::sync::Arc;
 /// Checks every sequencer change for lost or duplicated messages (D2) and delayed sends (D3).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let mut found: Vec<Violation> = h.all_incarnations().flat_map(|l| repeated(h, l)).collect();
+    let mut found: Vec<Violation> =
+        h.all_incarnations().flat_map(|member| repeated(h, member)).collect();
     let mut together: BTreeMap<(ViewId, ViewId), Vec<Transition>> = BTreeMap::new();
-    for p in h.all_incarnations().flat_map(|l| transitions(h, l)) {
+    for p in h.all_incarnations().flat_map(|member| transitions(h, member)) {
         together.entry((p.view.id, p.next.id)).or_default().push(p);
     }
     let sent_in = sent_in(h);
@@ -69,7 +70,7 @@ struct Transition {
     within: BTreeSet<MessageId>,
     /// The documented exemption, if any, under which this member's deliveries may differ from the
     /// others'.
-    limit: Option<Limit>,
+    exemption: Option<Exemption>,
 }
 
 fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
@@ -81,7 +82,7 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
             continue;
         }
         let (mut before, mut within) = (BTreeSet::new(), BTreeSet::new());
-        let mut limit = None;
+        let mut exemption = None;
         for (i, f) in h.facts_of(incarnation).take_while(|(i, _)| *i < pair[1].0) {
             match &f.event {
                 EventKind::Delivered { message, multicast: true, .. }
@@ -93,14 +94,22 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
                     }
                 }
                 EventKind::Trace(Trace::FlushIncomplete { .. }) if i > pair[0].0 => {
-                    limit = Some(Limit::UnknownTail);
+                    exemption = Some(Exemption::UnknownTail);
                 }
                 _ => {}
             }
         }
         let came_from = n.checked_sub(1).map(|before| views[before].1.id);
         let (view, next) = (Arc::clone(view), Arc::clone(next));
-        transitions.push(Transition { incarnation, came_from, view, next, before, within, limit });
+        transitions.push(Transition {
+            incarnation,
+            came_from,
+            view,
+            next,
+            before,
+            within,
+            exemption,
+        });
     }
     transitions
 }
@@ -116,43 +125,48 @@ fn difference(
     transfers: &Transfers,
 ) -> Option<Violation> {
     let same_origin = a.came_from.is_some() && a.came_from == b.came_from;
-    let lack = |has: &Transition, lacks: &Transition| {
+    let find_missing = |deliverer: &Transition, lacking_member: &Transition| {
         let violates = |m: &&MessageId| {
             let message = h.message(**m);
             let unfragmented = message.size as u64 <= c.frag_size;
-            let sent_in_view = sent_in.get(*m) == Some(&lacks.view.id);
+            let sent_in_view = sent_in.get(*m) == Some(&lacking_member.view.id);
             // Without view synchrony, a lagging member can deliver in this view a message that the
-            // others delivered before `lacks` joined. `lacks` need not deliver such a message.
-            let joined = h.views_of(lacks.incarnation).first().map(|(_, v)| v.id.id);
-            let early = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
-            let merged = lacks.view.reunites(h.id(lacks.incarnation), h.id(message.sender));
-            let same_origin = same_origin && !early && !merged;
-            let limit = has.limit.or(lacks.limit);
-            let limit = limit
-                .or((!(sent_in_view || same_origin && unfragmented))
-                    .then_some(Limit::SentBeforeJoin));
-            let limit = limit.or(transfers.limit(lacks.incarnation, **m, usize::MAX));
-            let holds =
-                lacks.before.contains(*m) || transfers.covers(lacks.incarnation, **m, usize::MAX);
-            (message.loopback || message.sender != lacks.incarnation)
-                && tally::violates("D2", holds, limit)
+            // others delivered before `lacking_member` joined. `lacking_member` need not deliver such a message.
+            let joined = h.views_of(lacking_member.incarnation).first().map(|(_, v)| v.id.id);
+            let sent_before_join = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
+            let merged = lacking_member
+                .view
+                .reunites(h.id(lacking_member.incarnation), h.id(message.sender));
+            let same_origin = same_origin && !sent_before_join && !merged;
+            // The difference is exempt if either member raised `FlushIncomplete`, if the message
+            // may predate the join of the member that lacks it, or if that member reported it as
+            // missing from a transferred state.
+            let exemption = deliverer.exemption.or(lacking_member.exemption);
+            let exemption = exemption.or((!(sent_in_view || same_origin && unfragmented))
+                .then_some(Exemption::SentBeforeJoin));
+            let exemption =
+                exemption.or(transfers.exemption(lacking_member.incarnation, **m, usize::MAX));
+            let holds = lacking_member.before.contains(*m)
+                || transfers.covers(lacking_member.incarnation, **m, usize::MAX);
+            (message.loopback || message.sender != lacking_member.incarnation)
+                && tally::violates("D2", holds, exemption)
         };
-        let m = has.within.iter().find(violates)?;
+        let m = deliverer.within.iter().find(violates)?;
         Some(Violation::new(
             "D2",
             format!(
                 "between views {} and {}, {} delivered #{} of {} (ordered by {}), but {} did not",
-                has.view.id.id,
-                has.next.id.id,
-                h.name(has.incarnation),
+                deliverer.view.id.id,
+                deliverer.next.id.id,
+                h.name(deliverer.incarnation),
                 m.0,
                 h.name(h.message(*m).sender),
-                h.name_of(has.view.coordinator()),
-                h.name(lacks.incarnation)
+                h.name_of(deliverer.view.coordinator()),
+                h.name(lacking_member.incarnation)
             ),
         ))
     };
-    lack(a, b).or_else(|| lack(b, a))
+    find_missing(a, b).or_else(|| find_missing(b, a))
 }
 
 /// D3: a send that overlaps a sequencer change ends within the combined bounds of a view change,
@@ -178,7 +192,8 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
                 continue;
             }
             let slow_reader = slow_reads.iter().any(|(f, t)| *f <= deadline && *t >= since);
-            if tally::violates("D3", to <= deadline, slow_reader.then_some(Limit::Backpressure)) {
+            if tally::violates("D3", to <= deadline, slow_reader.then_some(Exemption::Backpressure))
+            {
                 let why = format!("sent at {from}, delayed by a sequencer change until {to}");
                 found.push(delivery::violation(h, "D3", incarnation, m, &why));
             }
@@ -251,7 +266,7 @@ mod tests {
         if unknown {
             push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
         }
-        [B, C].into_iter().for_each(|l| install(&mut h, l, 4, B, &[B, C]));
+        [B, C].into_iter().for_each(|member| install(&mut h, member, 4, B, &[B, C]));
         if !both {
             deliver(&mut h, C, m);
         }
@@ -274,7 +289,7 @@ mod tests {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
-        [A, B].into_iter().for_each(|l| install(&mut h, l, 4, A, &[A, B]));
+        [A, B].into_iter().for_each(|member| install(&mut h, member, 4, A, &[A, B]));
         deliver(&mut h, B, m);
         assert!(found(&h).is_empty());
     }
@@ -284,11 +299,11 @@ mod tests {
         for sent_before in [true, false] {
             let mut h = trio();
             let old = send(&mut h, A, None);
-            [A, B].into_iter().for_each(|l| install(&mut h, l, 2, A, &[A, B]));
-            [A, B, C].into_iter().for_each(|l| install(&mut h, l, 3, A, &[A, B, C]));
+            [A, B].into_iter().for_each(|member| install(&mut h, member, 2, A, &[A, B]));
+            [A, B, C].into_iter().for_each(|member| install(&mut h, member, 3, A, &[A, B, C]));
             let new = send(&mut h, A, None);
             deliver(&mut h, B, if sent_before { old } else { new });
-            [B, C].into_iter().for_each(|l| install(&mut h, l, 4, B, &[B, C]));
+            [B, C].into_iter().for_each(|member| install(&mut h, member, 4, B, &[B, C]));
             assert_eq!(found(&h).is_empty(), sent_before);
         }
     }

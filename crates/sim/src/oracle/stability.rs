@@ -36,13 +36,15 @@ pub fn check(h: &History) -> Vec<Violation> {
             }
             // The window of a member restarts if that member leaves the view and returns.
             EventKind::View(v) => {
-                purged.retain(|(l, m), _| *l != incarnation || v.contains(*m));
-                delivered.retain(|(l, m), _| *l != incarnation || v.contains(*m));
+                purged.retain(|(member, m), _| *member != incarnation || v.contains(*m));
+                delivered.retain(|(member, m), _| *member != incarnation || v.contains(*m));
             }
             EventKind::Windows(list) => {
                 for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
                     let before = delivered.insert((incarnation, g.peer), g.delivered);
                     tally::checked("G2", 1);
+                    // The delivered seqno never decreases, and lies between the low and the
+                    // received seqno.
                     let shrank = before.is_some_and(|b| b > g.delivered);
                     if shrank || !(g.low <= g.delivered && g.delivered <= g.received) {
                         let text = format!(

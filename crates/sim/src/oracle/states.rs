@@ -4,7 +4,7 @@
 //! multicast exactly once.
 
 use super::faults::{Faults, member_violation};
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::cluster::StateEnded;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History, MessageId, Phase};
@@ -19,9 +19,9 @@ struct Fetch<'a> {
     began: usize,
     /// The timeout of the request.
     within: Duration,
-    /// The position at which the request ended, and its result. `taken` lists the multicasts
-    /// contained in the state that the application received just before that.
+    /// The position at which the request ended, and its result.
     ended: Option<(usize, &'a StateEnded)>,
+    /// The multicasts contained in the state that the application received.
     taken: Option<&'a [MessageId]>,
 }
 
@@ -32,7 +32,8 @@ struct Fetch<'a> {
 pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     let fetches = fetches(h);
     let faults = Faults::of(h);
-    let mut found: Vec<Violation> = h.all_incarnations().filter_map(|l| duplicate(h, l)).collect();
+    let mut found: Vec<Violation> =
+        h.all_incarnations().filter_map(|member| duplicate(h, member)).collect();
     for f in &fetches {
         found.extend(in_time(h, f, &faults));
         found.extend(succeeds_at_rest(h, f));
@@ -76,13 +77,15 @@ fn false_report(
     let holds = lacking as u64 >= count;
     let latest =
         fetches.iter().rfind(|f| f.by == incarnation && f.began < position && f.taken.is_some());
+    // With total order, a merge during the latest transfer can order a message a second time. The
+    // member may then report it as missing although the state contains it.
     let merge_is_held = |(i, f): (usize, &Fact)| {
         let during = |f: &Fetch<'_>| f.began < i && f.ended.is_none_or(|e| i < e.0);
         matches!(&f.event, EventKind::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
             && latest.is_some_and(during)
     };
     let duplicate = !holds && ordered && h.facts_of(incarnation).any(merge_is_held);
-    tally::violates("I2", holds, duplicate.then_some(Limit::OrderedOnBothSides))
+    tally::violates("I2", holds, duplicate.then_some(Exemption::OrderedOnBothSides))
         .then(|| member_violation(h, "I2", incarnation, &text()))
 }
 
@@ -203,9 +206,9 @@ fn succeeds_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
 
 /// Returns the multicasts that a member's application had before position `until`: its last state
 /// and the deliveries since.
-fn known(h: &History, l: Incarnation, until: usize) -> Vec<MessageId> {
+fn known(h: &History, member: Incarnation, until: usize) -> Vec<MessageId> {
     let mut known = Vec::new();
-    for (_, f) in h.facts_of(l).take_while(|(i, _)| *i < until) {
+    for (_, f) in h.facts_of(member).take_while(|(i, _)| *i < until) {
         match &f.event {
             EventKind::Delivered { message, multicast: true, .. } => known.push(*message),
             EventKind::StateTaken(state) => known = state.to_vec(),
@@ -220,7 +223,7 @@ fn wrong_contents(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Opti
     let provider = fetch.provider(h).filter(|_| fetch.taken.is_some())?;
     let holds = fetch.snapshot_position(h, fetch.began).is_some();
     let late = !holds && fetch.snapshot_position(h, fetch.first_attempt(fetches)).is_some();
-    if !tally::violates("I2", holds, late.then_some(Limit::LateStateResponse)) {
+    if !tally::violates("I2", holds, late.then_some(Exemption::LateStateResponse)) {
         return None;
     }
     let text = format!("the state does not match the deliveries of provider {}", h.name(provider));
@@ -228,9 +231,9 @@ fn wrong_contents(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Opti
 }
 
 /// I2: no message is both in a state and delivered after it.
-fn duplicate(h: &History, l: Incarnation) -> Option<Violation> {
+fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
     let mut known: BTreeSet<MessageId> = BTreeSet::new();
-    for (_, f) in h.facts_of(l) {
+    for (_, f) in h.facts_of(member) {
         match &f.event {
             EventKind::StateTaken(state) => known = state.iter().copied().collect(),
             EventKind::Delivered { message, multicast: true, .. }
@@ -239,7 +242,7 @@ fn duplicate(h: &History, l: Incarnation) -> Option<Violation> {
                 return Some(member_violation(
                     h,
                     "I2",
-                    l,
+                    member,
                     &format!("received #{} twice, at {}", message.0, f.at),
                 ));
             }
@@ -258,11 +261,11 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
         .snapshot_position(h, fetch.began)
         .or_else(|| fetch.snapshot_position(h, fetch.first_attempt(fetches)))?;
     let both = [fetch.by, provider];
-    if both.iter().any(|l| h.departure_of(*l).is_some_and(|i| i < rest)) {
+    if both.iter().any(|member| h.departure_of(*member).is_some_and(|i| i < rest)) {
         return None;
     }
-    let limit = both.iter().find_map(|l| disturbance(h, *l, snapshot_position..rest));
-    let has: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
+    let exemption = both.iter().find_map(|member| disturbance(h, *member, snapshot_position..rest));
+    let requester_messages: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
     let later = h
         .facts_of(provider)
         .skip_while(|(i, _)| *i < snapshot_position)
@@ -272,11 +275,11 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
         _ => None,
     });
     // The requester need not receive its own multicasts, so they are not checked.
-    let due = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
+    let is_required = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
     // Exempts a message that was ordered on both sides of a merge. The requester delivered it
     // before the transfer, which then replaced its state. When the message was ordered again, the
     // requester did not deliver it a second time, and reported it as missing instead.
-    let undone = |m: &MessageId| {
+    let reordering_exemption = |m: &MessageId| {
         let own = || h.facts_of(fetch.by).take_while(|(i, _)| *i < rest);
         let delivered = own().any(|(i, f)| {
             i < fetch.began
@@ -287,26 +290,34 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
             i > snapshot_position
                 && matches!(f.event, EventKind::Trace(Trace::MissingFromState { from, .. }) if from == sender)
         });
-        (ordered && delivered && reported).then_some(Limit::OrderedOnBothSides)
+        (ordered && delivered && reported).then_some(Exemption::OrderedOnBothSides)
     };
     let is_lost = |m: &MessageId| {
-        let limit = if has.contains(m) { limit } else { limit.or_else(|| undone(m)) };
-        tally::violates("I2", has.contains(m), limit)
+        let exemption = if requester_messages.contains(m) {
+            exemption
+        } else {
+            exemption.or_else(|| reordering_exemption(m))
+        };
+        tally::violates("I2", requester_messages.contains(m), exemption)
     };
-    let m = { lacking }.find(|m| due(m) && is_lost(m))?;
+    let m = { lacking }.find(|m| is_required(m) && is_lost(m))?;
     let text = format!("#{} is neither in the state nor delivered after it", m.0);
     Some(fetch.violation(h, "I2", &text))
 }
 
-/// Returns the limit under which a member may deliver different multicasts than the others `during`
-/// these positions.
-fn disturbance(h: &History, l: Incarnation, during: std::ops::Range<usize>) -> Option<Limit> {
-    h.facts_of(l).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.event {
-        EventKind::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
-        EventKind::Rejoining(_) => Some(Limit::SeparatedMembers),
-        EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Limit::UnknownTail),
+/// Returns the exemption under which a member may deliver different multicasts than the others
+/// `during` these positions.
+fn disturbance(
+    h: &History,
+    member: Incarnation,
+    during: std::ops::Range<usize>,
+) -> Option<Exemption> {
+    h.facts_of(member).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.event {
+        EventKind::View(v) if v.is_merge() => Some(Exemption::SeparatedMembers),
+        EventKind::Rejoining(_) => Some(Exemption::SeparatedMembers),
+        EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Exemption::UnknownTail),
         EventKind::Trace(Trace::OrderedTailDiscarded { .. }) => {
-            Some(super::tails::discard_limit(h, l))
+            Some(super::tails::discard_exemption(h, member))
         }
         _ => None,
     })

@@ -5,7 +5,7 @@ use super::bounds::Bounds;
 use super::faults::{Faults, run_lasted_until};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
@@ -56,9 +56,9 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(in_time(h, &wait, &faults));
         let Some(bounds) = &c.bounds else { continue };
         let Some(lossless) = lossless_from(h, c) else { continue };
-        let limits = DeadlineInputs { faults: &faults, bounds, lossless };
+        let inputs = DeadlineInputs { faults: &faults, bounds, lossless };
         let until = arrived.get(&wait.message).copied();
-        found.extend(outlives_receivers(h, &wait, &taken, until, &limits));
+        found.extend(outlives_receivers(h, &wait, &taken, until, &inputs));
     }
     for ended_send in ended_sends(h) {
         found.extend(acks_are_accurate(h, &ended_send, &taken));
@@ -187,12 +187,12 @@ fn outlives_receivers(
     wait: &SyncSend,
     p: &Progress,
     arrived: Option<Time>,
-    limits: &DeadlineInputs<'_>,
+    inputs: &DeadlineInputs<'_>,
 ) -> Option<Violation> {
-    let broken = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
+    let h4_violation = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
     let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
     if left.is_some_and(|(i, _)| i > wait.from && wait.ended.is_none_or(|e| e > i)) {
-        return broken("still pending when its sender left".into());
+        return h4_violation("still pending when its sender left".into());
     }
     let leaves =
         h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
@@ -201,14 +201,16 @@ fn outlives_receivers(
     let since = h.facts[since].at;
     // Allow the time needed to exclude a failed member, because the send may end only with the view
     // that excludes it.
-    let allowed = limits.bounds.view_change() + limits.bounds.merge_timeout + TAIL_REPAIR;
-    let deadline = limits.faults.deadline(since.max(limits.lossless), None, allowed);
-    let gone = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
+    let allowed = inputs.bounds.view_change() + inputs.bounds.merge_timeout + TAIL_REPAIR;
+    let deadline = inputs.faults.deadline(since.max(inputs.lossless), None, allowed);
+    let departed = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
     let ended = wait.ended.is_some_and(|i| h.facts[i].at <= deadline);
-    if !ended && (gone || !run_lasted_until(h, deadline)) || !tally::violates("H4", ended, None) {
+    // A pending send is not a violation if its sender or the run ended before the deadline.
+    if !ended && (departed || !run_lasted_until(h, deadline)) || !tally::violates("H4", ended, None)
+    {
         return None;
     }
-    broken(format!("still pending at {deadline}, with no member to wait for since {since}"))
+    h4_violation(format!("still pending at {deadline}, with no member to wait for since {since}"))
 }
 
 /// Returns the position from which every member that the send may wait for has departed or has the
@@ -231,12 +233,12 @@ fn nothing_awaited_since(
         // The sender's own copy counts as soon as it is delivered. The send waits for the sender's
         // application to consume it only if the sender is an explicit destination.
         let consumes = wait.level == SyncLevel::OnDeliver && (m != own || sent.to.is_some());
-        let has = if consumes { p.taken.get(&key) } else { p.delivered.get(&key) };
-        let end = h.incarnation_of(m).and_then(|l| h.end_of(l));
+        let has_message = if consumes { p.taken.get(&key) } else { p.delivered.get(&key) };
+        let end = h.incarnation_of(m).and_then(|process| h.end_of(process));
         let member = views.iter().skip_while(|(_, v)| !v.contains(m)).skip(1);
-        let mut out = member.filter(|(_, v)| !v.contains(m) || v.reunites(own, m));
-        let out = out.next().map(|(i, _)| *i);
-        last = last.max([has.copied(), end, out].into_iter().flatten().min()?);
+        let mut removal = member.filter(|(_, v)| !v.contains(m) || v.reunites(own, m));
+        let removal = removal.next().map(|(i, _)| *i);
+        last = last.max([has_message.copied(), end, removal].into_iter().flatten().min()?);
     }
     Some(last)
 }
@@ -271,7 +273,7 @@ fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> O
             format!("ended as {end:?} with {} members missing", ended_send.outcome.missing.len());
         return Some(violation(h, ended_send.key(), "H2", text));
     }
-    let has = |m: &&Uuid| match ended_send.level {
+    let has_message = |m: &&Uuid| match ended_send.level {
         // This level only requires the message to be in a receive window. The history does not show
         // that, so the acknowledgement cannot be checked.
         SyncLevel::OnReceive => true,
@@ -285,11 +287,11 @@ fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> O
                 || p.taken.get(&(**m, ended_send.message)).is_some_and(|i| *i < ended_send.to)
         }
     };
-    let limit = |m: Uuid| {
+    let exemption = |m: Uuid| {
         let incarnation =
             h.incarnation_of(m).filter(|_| ended_send.level == SyncLevel::OnContiguous)?;
         let held = p.transfers.is_fetching(incarnation, ended_send.from..ended_send.to);
-        held.then_some(Limit::HeldBackByState).or(p.transfers.limit(
+        held.then_some(Exemption::HeldBackByState).or(p.transfers.exemption(
             incarnation,
             ended_send.message,
             ended_send.to,
@@ -299,7 +301,7 @@ fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> O
         .outcome
         .acknowledged
         .iter()
-        .find(|m| tally::violates("H2", has(m), limit(**m)))?;
+        .find(|m| tally::violates("H2", has_message(m), exemption(**m)))?;
     let text = format!("{} acknowledged without having the message", h.name_of(*false_ack));
     Some(violation(h, ended_send.key(), "H2", text))
 }
@@ -364,8 +366,8 @@ fn listing_error(
         return Some(format!("{} is listed as having left, but did not leave", h.name_of(*m)));
     }
     let never_member = |m: &Uuid| is_receiver(m) && !first.contains(*m);
-    let gone = o.missing.iter().find(|m| !stayed(m, ended_send.to) && !never_member(m))?;
-    Some(format!("{} is listed as missing, but has left", h.name_of(*gone)))
+    let departed = o.missing.iter().find(|m| !stayed(m, ended_send.to) && !never_member(m))?;
+    Some(format!("{} is listed as missing, but has left", h.name_of(*departed)))
 }
 
 fn violation(
@@ -406,16 +408,17 @@ mod tests {
             sync: Some((SyncLevel::OnDeliver, timeout)),
         });
         push(h, A, EventKind::Sent(m));
-        for l in [A, B] {
-            deliver(h, l, m);
-            push(h, l, EventKind::Taken(m));
+        for process in [A, B] {
+            deliver(h, process, m);
+            push(h, process, EventKind::Taken(m));
         }
         m
     }
 
     fn end(h: &mut History, m: MessageId, [acknowledged, left, missing]: [&[Incarnation]; 3]) {
-        let ids =
-            |incarnations: &[Incarnation]| incarnations.iter().map(|l| id(*l)).collect::<Vec<_>>();
+        let ids = |incarnations: &[Incarnation]| {
+            incarnations.iter().map(|process| id(*process)).collect::<Vec<_>>()
+        };
         let end = if missing.is_empty() { SyncEnd::Complete } else { SyncEnd::TimedOut };
         let (acknowledged, left, missing) = (ids(acknowledged), ids(left), ids(missing));
         let outcome = SyncOutcome {

@@ -3,14 +3,14 @@
 //! `NotSynchronous`.
 //!
 //! False alarms are checked too, as `C11b/event`: raising `NotSynchronous` is a violation unless
-//! deliveries differed or a documented limit (exemption) applied. The statistics count every
-//! synchronous view change as a case, with or without the event.
+//! deliveries differed or a documented exemption applied. The statistics count every synchronous
+//! view change as a case, with or without the event.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
 use super::tails::{MIN_REPORT_WAIT, waited_since, was_unreachable};
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History, MessageId, Phase};
 use rgroups_core::types::capabilities;
@@ -36,7 +36,8 @@ struct ViewPeriod {
 /// Checks that members deliver the same multicasts between the same two views (C11b).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let periods: Vec<ViewPeriod> = h.all_incarnations().flat_map(|l| periods(h, l)).collect();
+    let periods: Vec<ViewPeriod> =
+        h.all_incarnations().flat_map(|member| periods(h, member)).collect();
     if periods.is_empty() {
         return Vec::new();
     }
@@ -62,7 +63,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 /// Checks that no `NotSynchronous` event was raised without cause. In `h`, each view must be at the
 /// position at which the stack installed it, not where the application saw it.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
-    let periods: Vec<ViewPeriod> = h.all_incarnations().flat_map(|l| periods(h, l)).collect();
+    let periods: Vec<ViewPeriod> =
+        h.all_incarnations().flat_map(|member| periods(h, member)).collect();
     let faults = Faults::of(h);
     periods.iter().filter_map(|period| false_event(h, c, &faults, period, &periods)).collect()
 }
@@ -73,12 +75,12 @@ fn is_synchronous(v: &View) -> bool {
 
 /// Returns the position at which `incarnation` raised `NotSynchronous` for `view`.
 fn event(h: &History, incarnation: Incarnation, view: ViewId) -> Option<usize> {
-    let names_it = |kind: &EventKind| matches!(kind, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
-    h.facts_of(incarnation).find(|(_, f)| names_it(&f.event)).map(|(i, _)| i)
+    let is_event_for_view = |kind: &EventKind| matches!(kind, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
+    h.facts_of(incarnation).find(|(_, f)| is_event_for_view(&f.event)).map(|(i, _)| i)
 }
 
 /// Checks that a `NotSynchronous` event for the view of `period` had a cause. If there was no
-/// event, only records in the statistics whether a limit would have excused one.
+/// event, only records in the statistics whether an exemption would have excused one.
 fn false_event(
     h: &History,
     c: &Conditions,
@@ -103,6 +105,8 @@ fn false_event(
         })
     };
     let earlier = |m: &MessageId| delivered_before(h, incarnation, *m, period.span.start);
+    // The event is justified if deliveries in the previous view differed, or if a peer delivered
+    // in this view a message that this member had delivered before it.
     let holds = raised.is_none()
         || own_before.is_some_and(differed)
         || peers().any(|s| s.delivered.iter().any(earlier));
@@ -111,17 +115,17 @@ fn false_event(
     let members: Vec<Incarnation> =
         view.members.iter().filter_map(|m| h.incarnation_of(*m)).collect();
     let (since, until) = (waited_since(h, incarnation, view.id, *entered, at), h.facts[at].at);
-    let previous_of = |l: Incarnation| {
-        let views = h.views_of(l).into_iter().map(|(_, v)| v.id);
+    let previous_of = |member: Incarnation| {
+        let views = h.views_of(member).into_iter().map(|(_, v)| v.id);
         views.take_while(|id| id.id < view.id.id).last()
     };
     let own = h.id(incarnation);
     let came_from_elsewhere = || {
-        let same_side = members.iter().filter(|l| view.together(own, h.id(**l)));
-        same_side.filter_map(|l| previous_of(*l)).any(|id| id != previous.id)
+        let same_side = members.iter().filter(|member| view.together(own, h.id(**member)));
+        same_side.filter_map(|member| previous_of(*member)).any(|id| id != previous.id)
     };
     let went_elsewhere =
-        || members.iter().any(|l| h.views_of(*l).iter().all(|(_, v)| v.id != view.id));
+        || members.iter().any(|member| h.views_of(*member).iter().all(|(_, v)| v.id != view.id));
     let flush_incomplete = || {
         let is_event =
             |f: &Fact| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. }));
@@ -140,21 +144,21 @@ fn false_event(
     let is_in_turn = |f: &Fact| f.at == h.facts[period.span.start].at;
     let passed = h.facts_of(incarnation).filter(|(_, f)| passes(&f.event) && is_in_turn(f)).last();
     let installed = passed.map_or(period.span.start, |(i, _)| i.min(period.span.start));
-    let limit = if raised.is_some_and(|i| i > installed) {
+    let exemption = if raised.is_some_and(|i| i > installed) {
         // An event after the installation reports a message that was ordered again after a merge.
         // The history may not show a second delivery: the sender may have disabled loopback, or may
         // depart first.
-        (c.ordered && follows_merge()).then_some(Limit::OrderedOnBothSides)
+        (c.ordered && follows_merge()).then_some(Exemption::OrderedOnBothSides)
     } else if timed_out && was_unreachable(h, faults, &members, since, until) {
-        Some(Limit::UnsynchronizedView)
+        Some(Exemption::UnsynchronizedView)
     } else if timed_out && went_elsewhere() || came_from_elsewhere() {
-        Some(Limit::ConcurrentViews)
+        Some(Exemption::ConcurrentViews)
     } else if flush_incomplete() {
-        Some(Limit::UnknownTail)
+        Some(Exemption::UnknownTail)
     } else {
         None
     };
-    tally::violates("C11b/event", holds, limit).then(|| {
+    tally::violates("C11b/event", holds, exemption).then(|| {
         let (name, view) = (h.name(incarnation), view.id.id);
         Violation::new(
             "C11b",
@@ -223,24 +227,24 @@ fn difference(
     sent_in: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
-    // Returns the limit under which `lacks` need not have delivered `m` in the view. Returns `Err`
-    // if the difference is irrelevant: `m` is unreliable, is not addressed to `lacks`, or reached
-    // it by state transfer.
-    let exemption = |m: &MessageId, lacks: &ViewPeriod| {
+    // Returns the exemption under which `lacking_member` need not have delivered `m` in the view. Returns
+    // `Err` if the difference is irrelevant: `m` is unreliable, is not addressed to `lacking_member`, or
+    // reached it by state transfer.
+    let exemption_for = |m: &MessageId, lacking_member: &ViewPeriod| {
         let message = h.message(*m);
         let in_a_state = || {
             let taken = |f: &Fact| matches!(&f.event, EventKind::StateTaken(s) if s.contains(m));
-            h.facts_of(lacks.incarnation).any(|(_, f)| taken(f))
+            h.facts_of(lacking_member.incarnation).any(|(_, f)| taken(f))
         };
-        let no_loopback = !message.loopback && lacks.incarnation == message.sender;
+        let no_loopback = !message.loopback && lacking_member.incarnation == message.sender;
         if !message.reliable || no_loopback || in_a_state() {
             return Err(());
         }
-        let joined = h.views_of(lacks.incarnation).first().map(|(_, v)| Arc::clone(v));
+        let joined = h.views_of(lacking_member.incarnation).first().map(|(_, v)| Arc::clone(v));
         let sent_before_join = joined.is_some_and(|first| {
             let merged_since = || {
-                let views = h.views_of(lacks.incarnation);
-                views.iter().any(|(i, v)| *i <= lacks.span.start && v.is_merge())
+                let views = h.views_of(lacking_member.incarnation);
+                views.iter().any(|(i, v)| *i <= lacking_member.span.start && v.is_merge())
             };
             sent_in.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
         });
@@ -250,54 +254,64 @@ fn difference(
             let views = h.views_of(message.sender);
             let since_sent =
                 views.iter().filter(|(_, v)| sent_in.get(m).is_none_or(|sent| v.id >= *sent));
-            let since_sent: Vec<&Arc<View>> =
-                since_sent.map(|(_, v)| v).filter(|v| v.id.id <= lacks.view.id.id).collect();
+            let since_sent: Vec<&Arc<View>> = since_sent
+                .map(|(_, v)| v)
+                .filter(|v| v.id.id <= lacking_member.view.id.id)
+                .collect();
             let last_without =
-                since_sent.iter().rposition(|v| !v.contains(h.id(lacks.incarnation)));
+                since_sent.iter().rposition(|v| !v.contains(h.id(lacking_member.incarnation)));
             last_without.is_some_and(|i| since_sent[i + 1..].iter().all(|v| !v.is_merge()))
         };
         let fragmented = message.size as u64 > c.frag_size;
-        let incomplete_state = transfers.limit(lacks.incarnation, *m, usize::MAX);
+        let incomplete_state = transfers.exemption(lacking_member.incarnation, *m, usize::MAX);
         // The message was in flight when the member merged with the sender and raised
         // `NotSynchronous` for that merge, so the member may lack its first fragments.
         let began_unsynchronized = || {
             let is_sent = |f: &Fact| matches!(f.event, EventKind::Sent(sent) if sent == *m);
             let sent = h.facts_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
-            h.views_of(lacks.incarnation).iter().any(|(i, v)| {
-                sent.is_some_and(|sent| (sent..lacks.span.start).contains(i))
-                    && v.reunites(h.id(lacks.incarnation), h.id(message.sender))
-                    && event(h, lacks.incarnation, v.id).is_some()
+            h.views_of(lacking_member.incarnation).iter().any(|(i, v)| {
+                sent.is_some_and(|sent| (sent..lacking_member.span.start).contains(i))
+                    && v.reunites(h.id(lacking_member.incarnation), h.id(message.sender))
+                    && event(h, lacking_member.incarnation, v.id).is_some()
             })
         };
         Ok(if a.exempt || b.exempt || (fragmented && began_unsynchronized()) {
-            Some(Limit::UnsynchronizedView)
+            Some(Exemption::UnsynchronizedView)
         } else if incomplete_state.is_some() {
             incomplete_state
         } else if fragmented && (sent_before_join || joined_midway()) {
-            Some(Limit::SentBeforeJoin)
-        } else if c.ordered && delivered_before(h, lacks.incarnation, *m, lacks.span.start) {
+            Some(Exemption::SentBeforeJoin)
+        } else if c.ordered
+            && delivered_before(h, lacking_member.incarnation, *m, lacking_member.span.start)
+        {
             // The member delivered the message in an earlier view. It raises `NotSynchronous` for
             // the view in which it received the message again, which may differ from this one, so
             // an event for any view is accepted.
-            let views = h.views_of(lacks.incarnation);
-            let exempt = views.iter().any(|(_, v)| event(h, lacks.incarnation, v.id).is_some());
-            exempt.then_some(Limit::OrderedOnBothSides)
+            let views = h.views_of(lacking_member.incarnation);
+            let exempt =
+                views.iter().any(|(_, v)| event(h, lacking_member.incarnation, v.id).is_some());
+            exempt.then_some(Exemption::OrderedOnBothSides)
         } else {
             None
         })
     };
     let mut differences = a.delivered.symmetric_difference(&b.delivered).filter_map(|m| {
-        let (has, lacks) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
-        Some((*m, has, lacks, exemption(m, lacks).ok()?))
+        let (deliverer, lacking_member) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
+        Some((*m, deliverer, lacking_member, exemption_for(m, lacking_member).ok()?))
     });
+    // Each pair of members counts as one case. Prefer a difference that has no exemption.
     let first = differences.next();
-    let worst = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
-    let exempt = (a.exempt || b.exempt).then_some(Limit::UnsynchronizedView);
-    let violated = tally::violates("C11b", worst.is_none(), worst.map_or(exempt, |d| d.3));
-    let (m, has, lacks, _) = worst.filter(|_| violated)?;
-    let (has, lacks) = (h.name(has.incarnation), h.name(lacks.incarnation));
+    let decisive = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
+    let exempt = (a.exempt || b.exempt).then_some(Exemption::UnsynchronizedView);
+    let violated = tally::violates("C11b", decisive.is_none(), decisive.map_or(exempt, |d| d.3));
+    let (m, deliverer, lacking_member, _) = decisive.filter(|_| violated)?;
+    let (deliverer, lacking_member) =
+        (h.name(deliverer.incarnation), h.name(lacking_member.incarnation));
     let (view, sender) = (a.view.id.id, h.name(h.message(m).sender));
-    let text = format!("in view {view}, {has} delivered #{} of {sender}, but {lacks} did not", m.0);
+    let text = format!(
+        "in view {view}, {deliverer} delivered #{} of {sender}, but {lacking_member} did not",
+        m.0
+    );
     Some(Violation::new("C11b", text))
 }
 
@@ -327,12 +341,12 @@ mod tests {
     }
 
     fn install(h: &mut History, incarnation: Incarnation, n: u64) {
-        let members: Vec<Uuid> = h.all_incarnations().map(|l| h.id(l)).collect();
+        let members: Vec<Uuid> = h.all_incarnations().map(|member| h.id(member)).collect();
         push(h, incarnation, EventKind::View(Arc::new(View::new(n, members[0], members))));
     }
 
     fn all_install(h: &mut History, n: u64) {
-        [A, B, C].into_iter().for_each(|l| install(h, l, n));
+        [A, B, C].into_iter().for_each(|member| install(h, member, n));
     }
 
     fn found(h: &History) -> Vec<&'static str> {
@@ -343,7 +357,7 @@ mod tests {
     fn different_deliveries_in_a_view_violate_c11b() {
         let mut h = trio();
         let m = send(&mut h, A, None);
-        [A, B].into_iter().for_each(|l| deliver(&mut h, l, m));
+        [A, B].into_iter().for_each(|member| deliver(&mut h, member, m));
         all_install(&mut h, 4);
         deliver(&mut h, C, m);
         all_install(&mut h, 5);
@@ -354,7 +368,7 @@ mod tests {
     fn equal_deliveries_between_views_pass() {
         let mut h = trio();
         let m = send(&mut h, A, None);
-        [A, B, C].into_iter().for_each(|l| deliver(&mut h, l, m));
+        [A, B, C].into_iter().for_each(|member| deliver(&mut h, member, m));
         all_install(&mut h, 4);
         assert!(found(&h).is_empty());
     }
@@ -364,7 +378,7 @@ mod tests {
         for (receivers, expected) in [(&[A, B][..], &[][..]), (&[A, B, C], &["C11b"])] {
             let mut h = trio();
             let m = send(&mut h, A, None);
-            receivers.iter().for_each(|l| deliver(&mut h, *l, m));
+            receivers.iter().for_each(|member| deliver(&mut h, *member, m));
             let view = ViewId { id: 4, creator: h.id(A) };
             push(&mut h, C, EventKind::Trace(Trace::NotSynchronous { view }));
             all_install(&mut h, 4);
@@ -382,7 +396,7 @@ mod tests {
         h.facts.retain(|f| !before_c(f));
         all_install(&mut h, 4);
         all_install(&mut h, 5);
-        [A, B].into_iter().for_each(|l| deliver(&mut h, l, m));
+        [A, B].into_iter().for_each(|member| deliver(&mut h, member, m));
         all_install(&mut h, 6);
         h
     }
@@ -402,9 +416,9 @@ mod tests {
     fn message_counts_in_the_view_of_its_delivery() {
         let mut h = trio();
         let old = send(&mut h, A, None);
-        [A, B].into_iter().for_each(|l| install(&mut h, l, 4));
+        [A, B].into_iter().for_each(|member| install(&mut h, member, 4));
         all_install(&mut h, 6);
-        [A, B].into_iter().for_each(|l| deliver(&mut h, l, old));
+        [A, B].into_iter().for_each(|member| deliver(&mut h, member, old));
         all_install(&mut h, 7);
         assert_eq!(found(&h), ["C11b"]);
     }

@@ -1,21 +1,21 @@
-//! Counts how many cases each oracle checked, and how many it exempted under which [`Limit`].
+//! Counts how many cases each oracle checked, and how many it exempted under which [`Exemption`].
 //!
 //! A *case* is one obligation, such as one message at one receiver. An oracle reports each case to
-//! [`violates`], or to [`checked`] if no limit can apply. The counts go to the innermost
+//! [`violates`], or to [`checked`] if no exemption can apply. The counts go to the innermost
 //! [`collect`] of the calling thread and are discarded if there is none.
 //!
 //! ```
-//! use rgroups_sim::oracle::{Limit, tally};
+//! use rgroups_sim::oracle::{Exemption, tally};
 //!
 //! let (delivered, sender_crashed) = (false, true);
 //! let (violated, counts) = tally::collect(|| {
-//!     tally::violates("C5", delivered, sender_crashed.then_some(Limit::CrashedSender))
+//!     tally::violates("C5", delivered, sender_crashed.then_some(Exemption::CrashedSender))
 //! });
 //! assert!(!violated);
 //! assert_eq!(counts.of("C5").exempted(), 1);
 //! ```
 
-use super::Limit;
+use super::Exemption;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -32,11 +32,11 @@ pub struct Tally(BTreeMap<&'static str, Counts>);
 pub struct Counts {
     /// The number of cases in which a failure would have been reported.
     pub checked: u64,
-    /// The exempted cases, by the limit that applied.
-    pub limits: BTreeMap<Limit, Exempted>,
+    /// The exempted cases, by the exemption that applied.
+    pub exemptions: BTreeMap<Exemption, Exempted>,
 }
 
-/// The cases of one invariant to which one limit applied.
+/// The cases of one invariant to which one exemption applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exempted {
     /// The number of exempted cases.
@@ -47,10 +47,10 @@ pub struct Exempted {
 }
 
 impl Counts {
-    /// Returns the number of exempted cases under all limits.
+    /// Returns the number of exempted cases under all exemptions.
     #[must_use]
     pub fn exempted(&self) -> u64 {
-        self.limits.values().map(|e| e.cases).sum()
+        self.exemptions.values().map(|e| e.cases).sum()
     }
 
     /// Returns the checked cases as a percentage of all cases, rounded down, or 0 if there are no
@@ -84,8 +84,8 @@ impl Tally {
         for (invariant, added) in &other.0 {
             let total = self.0.entry(invariant).or_default();
             total.checked += added.checked;
-            for (limit, exempted) in &added.limits {
-                let sum = total.limits.entry(*limit).or_default();
+            for (exemption, exempted) in &added.exemptions {
+                let sum = total.exemptions.entry(*exemption).or_default();
                 sum.cases += exempted.cases;
                 sum.needed += exempted.needed;
             }
@@ -108,23 +108,23 @@ fn record(invariant: &'static str, update: impl FnOnce(&mut Counts)) {
     });
 }
 
-/// Records `cases` cases to which no limit applies.
+/// Records `cases` cases to which no exemption applies.
 pub fn checked(invariant: &'static str, cases: usize) {
     record(invariant, |counts| counts.checked += cases as u64);
 }
 
-/// Records one case and returns whether it is a violation: the property does not hold and no limit
-/// applies.
-pub fn violates(invariant: &'static str, holds: bool, limit: Option<Limit>) -> bool {
-    record(invariant, |counts| match limit {
+/// Records one case and returns whether it is a violation: the property does not hold and no
+/// exemption applies.
+pub fn violates(invariant: &'static str, holds: bool, exemption: Option<Exemption>) -> bool {
+    record(invariant, |counts| match exemption {
         None => counts.checked += 1,
-        Some(limit) => {
-            let exempted = counts.limits.entry(limit).or_default();
+        Some(exemption) => {
+            let exempted = counts.exemptions.entry(exemption).or_default();
             exempted.cases += 1;
             exempted.needed += u64::from(!holds);
         }
     });
-    !holds && limit.is_none()
+    !holds && exemption.is_none()
 }
 
 #[cfg(test)]
@@ -132,15 +132,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_failed_case_without_a_limit_is_a_violation() {
-        let limit = Some(Limit::Backpressure);
-        let cases = [(true, None), (false, None), (true, limit), (false, limit), (true, limit)];
-        let (found, mut tally) = collect(|| cases.map(|(holds, l)| violates("C5", holds, l)));
+    fn only_a_failed_case_without_an_exemption_is_a_violation() {
+        let exemption = Some(Exemption::Backpressure);
+        let cases =
+            [(true, None), (false, None), (true, exemption), (false, exemption), (true, exemption)];
+        let (found, mut tally) =
+            collect(|| cases.map(|(holds, applicable)| violates("C5", holds, applicable)));
         assert_eq!(found, [false, true, false, false, false]);
         tally.add(&tally.clone());
         let counts = tally.of("C5");
         assert_eq!((counts.checked, counts.percent_checked()), (4, 40));
-        assert_eq!(counts.limits[&Limit::Backpressure], Exempted { cases: 6, needed: 2 });
+        assert_eq!(counts.exemptions[&Exemption::Backpressure], Exempted { cases: 6, needed: 2 });
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::faults::{
     FaultKind, FaultSpan, Faults, member_violation, position_after, run_lasted_until,
 };
 use super::roles::role_at;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use crate::transcript;
@@ -88,8 +88,9 @@ fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<V
         if !joining || !has_coordinator(h, incarnation, started, deadline) {
             continue;
         }
-        let limit = (!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults);
-        if tally::violates("A15", view_at(h, incarnation, deadline).is_some(), limit) {
+        let exemption =
+            (!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults);
+        if tally::violates("A15", view_at(h, incarnation, deadline).is_some(), exemption) {
             let text = format!("started at {started} and has not installed a view by {deadline}");
             found.push(member_violation(h, "A15", incarnation, &text));
         }
@@ -100,10 +101,10 @@ fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<V
 /// Returns whether a member other than `joiner` is coordinator at both `from` and `to`.
 fn has_coordinator(h: &History, joiner: Incarnation, from: Time, to: Time) -> bool {
     let position = position_after(h, from);
-    h.all_incarnations().filter(|l| *l != joiner).any(|l| {
-        role_at(h, l, position) == Some("coordinator")
-            && !leaves_before(h, l, to)
-            && role_at(h, l, position_after(h, to)) == Some("coordinator")
+    h.all_incarnations().filter(|member| *member != joiner).any(|member| {
+        role_at(h, member, position) == Some("coordinator")
+            && !leaves_before(h, member, to)
+            && role_at(h, member, position_after(h, to)) == Some("coordinator")
     })
 }
 
@@ -117,20 +118,23 @@ fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
         all.iter().copied().filter(|(_, at)| at.since(*first) <= START_WINDOW).collect();
     let last = together.iter().map(|(_, at)| *at).max().unwrap_or(*first);
     let deadline = last + bounds.merge();
+    // The check does not apply if another process starts, or any process departs, before the
+    // deadline.
     let others = all.iter().any(|(_, at)| at.since(*first) > START_WINDOW && *at <= deadline);
-    let left = h.all_incarnations().any(|l| leaves_before(h, l, deadline));
-    let limit = (!faults.none_in(Time::ZERO, deadline)).then_some(Limit::DeadlinesDuringFaults);
+    let left = h.all_incarnations().any(|member| leaves_before(h, member, deadline));
+    let exemption =
+        (!faults.none_in(Time::ZERO, deadline)).then_some(Exemption::DeadlinesDuringFaults);
     if together.len() < 2 || others || left || !run_lasted_until(h, deadline) {
         return Vec::new();
     }
-    let expected: BTreeSet<Uuid> = together.iter().map(|(l, _)| h.id(*l)).collect();
-    let unjoined = together.iter().filter(|(l, _)| {
-        let view = view_at(h, *l, deadline);
+    let expected: BTreeSet<Uuid> = together.iter().map(|(member, _)| h.id(*member)).collect();
+    let unjoined = together.iter().filter(|(member, _)| {
+        let view = view_at(h, *member, deadline);
         let formed = view.is_some_and(|v| expected == v.members.iter().copied().collect());
-        tally::violates("A15", formed, limit)
+        tally::violates("A15", formed, exemption)
     });
     let text = format!("shares no view at {deadline} with all members that started with it");
-    unjoined.map(|(l, _)| member_violation(h, "A15", *l, &text)).collect()
+    unjoined.map(|(member, _)| member_violation(h, "A15", *member, &text)).collect()
 }
 
 fn earlier(at: Time, by: Duration) -> Time {
@@ -149,8 +153,8 @@ fn leaves_before(h: &History, incarnation: Incarnation, at: Time) -> bool {
 /// Returns the incarnations other than `except` that started before `from` and have not departed by
 /// `to`.
 fn survivors(h: &History, from: Time, to: Time, except: Incarnation) -> Vec<Incarnation> {
-    let all = starts(h).into_iter().filter(|(l, at)| *l != except && *at < from);
-    all.map(|(l, _)| l).filter(|l| !leaves_before(h, *l, to)).collect()
+    let all = starts(h).into_iter().filter(|(member, at)| *member != except && *at < from);
+    all.map(|(member, _)| member).filter(|member| !leaves_before(h, *member, to)).collect()
 }
 
 pub(super) fn view_at(h: &History, incarnation: Incarnation, at: Time) -> Option<Arc<View>> {

@@ -4,7 +4,7 @@
 //! member waits for a state, its stack installs views and receives multicasts that the application
 //! only sees when the transfer ends.
 
-use super::Limit;
+use super::Exemption;
 use crate::cluster::StateEnded;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History, MessageId};
@@ -98,7 +98,7 @@ impl Transfers {
     ) -> Option<usize> {
         let mut reports = self.reports.iter();
         reports
-            .find(|(l, from, at)| (*l, *from) == (incarnation, sender) && *at > start)
+            .find(|(member, from, at)| (*member, *from) == (incarnation, sender) && *at > start)
             .map(|r| r.2)
     }
 
@@ -109,18 +109,18 @@ impl Transfers {
         self.fetches_of(incarnation).find(|f| f.contains(&position)).map_or(position, |f| f.end)
     }
 
-    /// Returns the limit that applies if `incarnation` took the state of a provider that missed
+    /// Returns the exemption that applies if `incarnation` took the state of a provider that missed
     /// `m`, and reported a loss before `end`.
-    pub(super) fn limit(
+    pub(super) fn exemption(
         &self,
         incarnation: Incarnation,
         m: MessageId,
         end: usize,
-    ) -> Option<Limit> {
+    ) -> Option<Exemption> {
         self.missed
             .get(&(incarnation, m))
             .filter(|at| **at < end)
-            .map(|_| Limit::IncompleteProvider)
+            .map(|_| Exemption::IncompleteProvider)
     }
 
     /// Returns whether a state transfer ever took the place of delivering `m` to `incarnation`:
@@ -134,7 +134,10 @@ impl Transfers {
         &self,
         incarnation: Incarnation,
     ) -> impl Iterator<Item = &Range<usize>> {
-        self.fetches.iter().filter(move |(l, _)| *l == incarnation).map(|(_, during)| during)
+        self.fetches
+            .iter()
+            .filter(move |(member, _)| *member == incarnation)
+            .map(|(_, during)| during)
     }
 
     /// Returns whether `incarnation` was waiting for a state at some position in `during`.

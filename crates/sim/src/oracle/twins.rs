@@ -33,9 +33,9 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     // contain different messages. Messages that a state replaced in either run are not compared.
     let transfers = [one, other].map(Transfers::of);
     let wanted = |to: Incarnation, m: MessageId| {
-        let counts =
+        let is_compared =
             |run: usize, m| comparable[run].contains(&m) && !transfers[run].replaces(to, m);
-        (counts(0, m) && counts(1, *in_other.get(&m)?)).then_some(m)
+        (is_compared(0, m) && is_compared(1, *in_other.get(&m)?)).then_some(m)
     };
     let (a, b) = (sequences(one, wanted), sequences(other, |to, m| wanted(to, *in_one.get(&m)?)));
     let pairs: BTreeSet<Pair> = a.keys().chain(b.keys()).copied().collect();

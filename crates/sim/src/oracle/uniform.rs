@@ -5,7 +5,7 @@
 //! holds even if the member that delivered first crashes, and on every side of a partition.
 
 use super::transfers::{Transfers, Views, in_stack_order};
-use super::{Limit, Violation, tally};
+use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::ViewId;
@@ -17,8 +17,10 @@ pub fn check(h: &History) -> Option<Violation> {
     let h = &in_stack_order(h, Views::Seen);
     let transfers = Transfers::of(h);
     let mut views: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
+    // The members that have raised `NotUniform` in their current view.
     let mut warned: BTreeSet<Incarnation> = BTreeSet::new();
-    let mut outlived: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
+    // The survivors of each view: the members that installed it and then a later view.
+    let mut survivors_by_view: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
     let mut sent_in: BTreeMap<MessageId, ViewId> = BTreeMap::new();
     let mut delivered: BTreeSet<(MessageId, Incarnation)> = BTreeSet::new();
     // The first member that delivered each message in a view, with and without a `NotUniform`
@@ -29,7 +31,7 @@ pub fn check(h: &History) -> Option<Violation> {
             EventKind::View(view) => {
                 warned.remove(&incarnation);
                 if let Some(before) = views.insert(incarnation, view.id) {
-                    outlived.entry(before).or_default().push(incarnation);
+                    survivors_by_view.entry(before).or_default().push(incarnation);
                 }
             }
             EventKind::NotUniform => drop(warned.insert(incarnation)),
@@ -47,22 +49,39 @@ pub fn check(h: &History) -> Option<Violation> {
             _ => {}
         }
     }
-    first_delivery.into_iter().find_map(|((m, view, warned), by)| {
-        let wants = |l: &&Incarnation| h.message(m).loopback || h.message(m).sender != **l;
-        let was_member = |l: &Incarnation| {
-            sent_in.get(&m).and_then(|v| outlived.get(v)).is_some_and(|all| all.contains(l))
+    // If any member delivered a message in a view, every survivor of that view must have the
+    // message too, by delivery or in a transferred state. Report the first survivor that does not.
+    first_delivery.into_iter().find_map(|((m, view, warned), deliverer)| {
+        // A sender that disabled loopback does not receive its own message.
+        let is_addressee =
+            |survivor: &&Incarnation| h.message(m).loopback || h.message(m).sender != **survivor;
+        let was_member_at_send = |survivor: &Incarnation| {
+            sent_in
+                .get(&m)
+                .and_then(|v| survivors_by_view.get(v))
+                .is_some_and(|survivors| survivors.contains(survivor))
         };
-        let lacks = outlived.get(&view)?.iter().filter(wants).find(|l| {
-            let has = delivered.contains(&(m, **l)) || transfers.covers(**l, m, usize::MAX);
-            let limit = warned.then_some(Limit::NonUniformDelivery);
-            let limit = limit.or((!was_member(l)).then_some(Limit::SentBeforeJoin));
-            tally::violates("D4", has, limit.or(transfers.limit(**l, m, usize::MAX)))
-        })?;
+        let lacking_member =
+            survivors_by_view.get(&view)?.iter().filter(is_addressee).find(|survivor| {
+                let has_message = delivered.contains(&(m, **survivor))
+                    || transfers.covers(**survivor, m, usize::MAX);
+                // The case is exempt if the delivering member had raised `NotUniform`, if the survivor
+                // was not in the view in which the message was sent, or if it reported that its
+                // transferred state lacks the message.
+                let exemption = warned.then_some(Exemption::NonUniformDelivery);
+                let exemption = exemption
+                    .or((!was_member_at_send(survivor)).then_some(Exemption::SentBeforeJoin));
+                tally::violates(
+                    "D4",
+                    has_message,
+                    exemption.or(transfers.exemption(**survivor, m, usize::MAX)),
+                )
+            })?;
         let text = format!(
             "{} delivered #{} as uniform, but {} never delivered it",
-            h.name(by),
+            h.name(deliverer),
             m.0,
-            h.name(*lacks)
+            h.name(*lacking_member)
         );
         Some(Violation::new("D4", text))
     })

@@ -5,14 +5,14 @@
 //! state transfer that could delay it. In any case it arrives before the run is at rest, which is
 //! the phase after all faults and sends have ended.
 //!
-//! A `Limit` is a documented exemption from these guarantees.
+//! A `Exemption` is a documented exemption from these guarantees.
 
 use super::bounds::Bounds;
 use super::delivery::{MemberLog, violation};
 use super::faults::{Faults, position_after, run_lasted_until};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::types::group::Minority;
@@ -107,7 +107,7 @@ impl<'a> Obligations<'a> {
             accepted,
             transfers: Transfers::of(h),
             delivered,
-            departures: h.all_incarnations().map(|l| h.departure_of(l)).collect(),
+            departures: h.all_incarnations().map(|member| h.departure_of(member)).collect(),
             disagreements: disagreements.collect(),
             streams,
             in_total_order: c.ordered,
@@ -129,22 +129,22 @@ impl<'a> Obligations<'a> {
     }
 
     fn undelivered_at_rest(&self, rest: usize) -> Vec<Violation> {
-        let crashed = |l: Incarnation| {
-            let departure = self.departures[l.0].filter(|at| *at < rest);
+        let crashed = |member: Incarnation| {
+            let departure = self.departures[member.0].filter(|at| *at < rest);
             departure.map(|at| matches!(self.h.facts[at].event, EventKind::Died { .. }))
         };
         let mut found = Vec::new();
         for (m, at) in self.accepted.iter().filter(|(_, at)| **at < rest) {
             let crash = match crashed(self.h.message(*m).sender) {
-                Some(true) => Some(Limit::CrashedSender),
+                Some(true) => Some(Exemption::CrashedSender),
                 // The sender left: see `lost_in_leaves`.
                 Some(false) => continue,
                 None => None,
             };
             let invariant = self.invariant_of(*m, *at);
             for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
-                let limit = crash.or_else(|| self.limit(*m, to, *at, rest));
-                if tally::violates(invariant, self.has(to, *m, rest), limit) {
+                let exemption = crash.or_else(|| self.exemption(*m, to, *at, rest));
+                if tally::violates(invariant, self.has(to, *m, rest), exemption) {
                     found.push(violation(self.h, invariant, to, *m, "never delivered"));
                 }
             }
@@ -161,25 +161,27 @@ impl<'a> Obligations<'a> {
             let end = h.end_of(incarnation)?;
             let reported =
                 h.facts_of(incarnation).any(|(_, f)| matches!(f.event, EventKind::Undelivered(_)));
-            let limit = match h.facts[end].event {
+            // The way in which the member ended decides whether it may lose messages. A crash
+            // without a preceding leave is checked in `undelivered_at_rest` instead.
+            let exemption = match h.facts[end].event {
                 EventKind::Left { .. }
                     if end == leave_began && h.primary.minority == Minority::Leave =>
                 {
-                    Some(Limit::LeavingMinority)
+                    Some(Exemption::LeavingMinority)
                 }
                 EventKind::Left { confirmed } => {
-                    (reported || !confirmed).then_some(Limit::IncompleteClose)
+                    (reported || !confirmed).then_some(Exemption::IncompleteClose)
                 }
                 _ if end == leave_began => return None,
-                _ => Some(Limit::CrashedSender),
+                _ => Some(Exemption::CrashedSender),
             };
-            Some((incarnation, (leave_began, end, limit)))
+            Some((incarnation, (leave_began, end, exemption)))
         };
         let closes: BTreeMap<Incarnation, _> = h.all_incarnations().filter_map(close).collect();
         let mut found = Vec::new();
         for (m, at) in self.accepted {
             let sent = h.message(*m);
-            let Some((leave_began, end, limit)) = closes.get(&sent.sender) else { continue };
+            let Some((leave_began, end, exemption)) = closes.get(&sent.sender) else { continue };
             // The outcome of a synchronous send already lists the members that lack the message.
             if sent.sync.is_some() || at > leave_began {
                 continue;
@@ -190,9 +192,10 @@ impl<'a> Obligations<'a> {
                 let reaches = |s: &Incarnation| self.logs[s.0].one_epoch(to.id, *at, *end);
                 let together = stay_together(sender, to, *at, *leave_began)
                     && self.senders(*m, *at, *end).iter().all(reaches);
-                let limit = limit.or((!together).then_some(Limit::SeparatedMembers));
-                let limit = limit.or_else(|| self.lost_in_transit(*m, to.incarnation, *at, rest));
-                if tally::violates("A14", self.has(to.incarnation, *m, rest), limit) {
+                let exemption = exemption.or((!together).then_some(Exemption::SeparatedMembers));
+                let exemption =
+                    exemption.or_else(|| self.lost_in_transit(*m, to.incarnation, *at, rest));
+                if tally::violates("A14", self.has(to.incarnation, *m, rest), exemption) {
                     found.push(violation(
                         h,
                         "A14",
@@ -233,8 +236,9 @@ impl<'a> Obligations<'a> {
             // A synchronous send is timed from its submission, but is accepted only in a primary
             // view. Periods in which the sender's view was not primary therefore extend the
             // deadline.
-            let outside = refusals.iter().filter(|r| r.0 == sent.sender && sent.sync.is_some());
-            let credit_waits = credit_waits.chain(outside.map(|r| (r.1, r.2)));
+            let non_primary_periods =
+                refusals.iter().filter(|r| r.0 == sent.sender && sent.sync.is_some());
+            let credit_waits = credit_waits.chain(non_primary_periods.map(|r| (r.1, r.2)));
             let delays: Vec<(Time, Time)> =
                 credit_waits.chain(faults).filter(|d| d.1 >= at).collect();
             for to in self.addressees(*m, *accepted) {
@@ -246,8 +250,8 @@ impl<'a> Obligations<'a> {
                 if !present || !run_lasted_until(h, deadline) {
                     continue;
                 }
-                let limit = self.limit(*m, to, *accepted, end);
-                if tally::violates("C5/time", self.has(to, *m, end), limit) {
+                let exemption = self.exemption(*m, to, *accepted, end);
+                if tally::violates("C5/time", self.has(to, *m, end), exemption) {
                     let text =
                         format!("sent at {at}, not delivered within {allowed:?} (by {deadline})");
                     found.push(violation(h, self.invariant_of(*m, *accepted), to, *m, &text));
@@ -304,22 +308,22 @@ impl<'a> Obligations<'a> {
             || self.transfers.covers(to, m, end)
     }
 
-    /// Returns the limit under which `to` may lack `m` at position `end`.
-    pub(super) fn limit(
+    /// Returns the exemption under which `to` may lack `m` at position `end`.
+    pub(super) fn exemption(
         &self,
         m: MessageId,
         to: Incarnation,
         accepted: usize,
         end: usize,
-    ) -> Option<Limit> {
+    ) -> Option<Exemption> {
         let sender = &self.logs[self.h.message(m).sender.0];
         match stay_together(sender, &self.logs[to.0], accepted, end) {
             true => self.lost_in_transit(m, to, accepted, end),
-            false => Some(Limit::SeparatedMembers),
+            false => Some(Exemption::SeparatedMembers),
         }
     }
 
-    /// Returns the limit under which `m` may be lost although `to` stayed in a view with its
+    /// Returns the exemption under which `m` may be lost although `to` stayed in a view with its
     /// sender.
     ///
     /// With total order, the sequencer multicasts the message on the sender's behalf. If the
@@ -331,12 +335,13 @@ impl<'a> Obligations<'a> {
         to: Incarnation,
         from: usize,
         end: usize,
-    ) -> Option<Limit> {
+    ) -> Option<Exemption> {
         let concerned = [to, self.h.message(m).sender];
         let reported =
             |(by, at): &(Incarnation, usize)| concerned.contains(by) && (from..end).contains(at);
         let lost = self.goes_through_sequencer(m) && self.disagreements.iter().any(reported);
-        lost.then_some(Limit::LostSequencerTail).or_else(|| self.transfers.limit(to, m, end))
+        lost.then_some(Exemption::LostSequencerTail)
+            .or_else(|| self.transfers.exemption(to, m, end))
     }
 
     /// Returns the invariant that covers `m`:
@@ -384,7 +389,7 @@ pub(super) fn stay_together(s: &MemberLog, p: &MemberLog, from: usize, to: usize
     let separated = |v: &View| {
         v.is_merge() && (s.view_before(v.id) != p.view_before(v.id) || v.reunites(s.id, p.id))
     };
-    let keeps = |log: &MemberLog, other: Uuid, since: usize| {
+    let stays_in_views = |log: &MemberLog, other: Uuid, since: usize| {
         log.views_between(since, to).iter().all(|(_, v)| v.contains(other) && !separated(v))
     };
     let Some(sender_view) = s.view_at(from).filter(|v| v.contains(p.id)) else { return false };
@@ -393,7 +398,7 @@ pub(super) fn stay_together(s: &MemberLog, p: &MemberLog, from: usize, to: usize
         Some(v) => v.id.id < sender_view.id.id && !p.views_between(from, to).is_empty(),
         None => !p.views_between(from, to).is_empty(),
     };
-    joined && keeps(s, p.id, from) && keeps(p, s.id, from)
+    joined && stays_in_views(s, p.id, from) && stays_in_views(p, s.id, from)
 }
 
 #[cfg(test)]

@@ -158,7 +158,8 @@ fn merges_are_sound(
         let known = |s: &View| {
             by_id.contains_key(&s.id)
                 || h.facts.iter().any(|f| installs_in_layer(&f.event, s.id))
-                || h.all_incarnations().any(|l| h.views_of(l).iter().any(|(_, o)| o.id == s.id))
+                || h.all_incarnations()
+                    .any(|member| h.views_of(member).iter().any(|(_, o)| o.id == s.id))
         };
         if v.subgroups.iter().any(|s| !known(s)) {
             report("a subgroup was never installed");

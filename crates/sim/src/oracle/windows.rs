@@ -4,7 +4,7 @@
 //! application has not read.
 
 use super::faults::Faults;
-use super::{Conditions, Limit, Violation, Windows, exclusions, tally};
+use super::{Conditions, Exemption, Violation, Windows, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
@@ -83,7 +83,7 @@ fn window_overflow(
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
     let holds = fits(g.messages, g.bytes);
-    let exempt = (!holds && sends && fits_without_control()).then_some(Limit::ControlTraffic);
+    let exempt = (!holds && sends && fits_without_control()).then_some(Exemption::ControlTraffic);
     tally::violates("F1", holds, exempt).then(|| {
         let (name, peer, kind) = (h.name(incarnation), h.name_of(g.peer), g.kind);
         let text = format!(
@@ -154,7 +154,7 @@ fn unread_overflow(
     incarnation: Incarnation,
     from: Uuid,
     bytes: u64,
-    exempt: Option<Limit>,
+    exempt: Option<Exemption>,
 ) -> Option<Violation> {
     let limit = 2 * (2 * w.bytes + 2 * c.largest_message) + h.no_fc_bytes(from);
     tally::violates("F2", bytes <= limit, exempt).then(|| {

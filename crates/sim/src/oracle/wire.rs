@@ -5,7 +5,7 @@
 
 use super::faults::{Faults, member_violation};
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::OpResult;
@@ -48,7 +48,7 @@ fn refusals(h: &History) -> Vec<Violation> {
             }
             // A member that rejoins restarts its seqnos.
             EventKind::Rejoining(_) => {
-                last.retain(|(l, _), _| *l != incarnation);
+                last.retain(|(process, _), _| *process != incarnation);
                 continue;
             }
             _ => continue,
@@ -121,7 +121,11 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
     let mut pre_join = PreJoinMulticasts::default();
     let counted = |exempt: bool| {
-        u64::from(tally::violates("C14", false, exempt.then_some(Limit::RedundantRetransmissions)))
+        u64::from(tally::violates(
+            "C14",
+            false,
+            exempt.then_some(Exemption::RedundantRetransmissions),
+        ))
     };
     for (i, f) in h.facts[..until].iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
@@ -310,16 +314,16 @@ fn requests(h: &History) -> Vec<Violation> {
 /// that drops, duplicates or delays packets may deliver a request after the message was purged.
 fn unavailable_requests(h: &History, c: &Conditions) -> Vec<Violation> {
     let faulty = !Faults::of(h).spans().is_empty() || c.loss > 0.0 || c.duplication;
-    let limit = faulty.then_some(Limit::RedundantRetransmissions);
+    let exemption = faulty.then_some(Exemption::RedundantRetransmissions);
     let asked = h.facts.iter().filter_map(|f| match f.event {
-        EventKind::SeqnosNotFound(n) if tally::violates("C15", n == 0, limit) => {
+        EventKind::SeqnosNotFound(n) if tally::violates("C15", n == 0, exemption) => {
             Some((f.incarnation?, n))
         }
         _ => None,
     });
     asked
-        .map(|(l, n)| {
-            member_violation(h, "C15", l, &format!("was asked for {n} unavailable seqnos"))
+        .map(|(process, n)| {
+            member_violation(h, "C15", process, &format!("was asked for {n} unavailable seqnos"))
         })
         .collect()
 }
@@ -331,8 +335,13 @@ fn packets(h: &History) -> Vec<Violation> {
         EventKind::OversizedPacket(n) => Some((f.incarnation?, n, f.at)),
         _ => None,
     });
-    let describe = |(l, n, at): (Incarnation, usize, Time)| {
-        member_violation(h, "C16", l, &format!("sent an oversized packet of {n} bytes at {at}"))
+    let describe = |(process, n, at): (Incarnation, usize, Time)| {
+        member_violation(
+            h,
+            "C16",
+            process,
+            &format!("sent an oversized packet of {n} bytes at {at}"),
+        )
     };
     large.map(describe).collect()
 }

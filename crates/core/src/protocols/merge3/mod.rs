@@ -81,7 +81,7 @@ const LATER_CHECK: Duration = Duration::from_secs(5);
 const REPORT_WAIT: Duration = Duration::from_secs(2);
 /// How long to wait for members that are queried because they appear in several views. The wait is
 /// short because most views have already been reported, and a silent member may be dead.
-const SECOND_WAIT: Duration = Duration::from_millis(500);
+const FOLLOW_UP_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of members whose announcements are recorded.
 const MAX_REPORTS: usize = 4096;
 
@@ -308,7 +308,7 @@ impl Merge3 {
         for m in unknown {
             cx.send_down(message(Some(m.into()), Merge3Header::ViewRequest, Body::Empty));
         }
-        cx.arm(REPORTS, cx.now + SECOND_WAIT);
+        cx.arm(REPORTS, cx.now + FOLLOW_UP_WAIT);
     }
 
     /// Passes the collected views to GMS if they differ.

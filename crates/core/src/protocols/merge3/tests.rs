@@ -130,7 +130,7 @@ fn member_in_two_views_is_queried() {
 #[test]
 fn merge_starts_after_view_request_times_out() {
     let mut s = with_a_member_in_two_views();
-    s.run(SECOND_WAIT + Duration::from_millis(10));
+    s.run(FOLLOW_UP_WAIT + Duration::from_millis(10));
     assert_eq!(merges(&s), 1);
 }
 

@@ -42,7 +42,8 @@ impl Applied {
         self.senders.iter().map(|(m, s)| (*m, pair(s))).collect()
     }
 
-    /// Returns whether the application has applied message `own` of `sender`, or a later one.
+    /// Returns whether the application has applied the message to which `sender` gave the seqno
+    /// `own`, or a later one.
     pub(super) fn has(&self, sender: Uuid, own: i64) -> bool {
         self.senders.get(&sender).is_some_and(|s| own <= s.highest)
     }

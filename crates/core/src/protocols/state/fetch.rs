@@ -56,8 +56,9 @@ pub(super) enum Fetch {
 #[derive(Debug)]
 pub(super) struct Fetching {
     pub(super) operation: FetchState,
-    /// The deadline. `lasts` is the corresponding timeout.
+    /// The deadline of the whole operation.
     pub(super) until: Time,
+    /// The timeout from which `until` was computed.
     pub(super) lasts: Duration,
     /// The digest of the messages delivered to the application before the operation started.
     initial_digest: Digest,
@@ -66,6 +67,7 @@ pub(super) struct Fetching {
     pub(super) step: Step,
     /// The failed attempts so far.
     tried: Vec<StateAttempt>,
+    /// The multicasts and views that are buffered until the operation ends.
     pub(super) held: Held,
 }
 
@@ -129,7 +131,8 @@ impl Fetching {
         self.operation.from.is_none() && cx.group().members().iter().any(other)
     }
 
-    /// Returns whether `theirs` lacks a message that was already delivered to the application.
+    /// Returns whether the provider's digest `theirs` lacks a message that was already delivered to
+    /// this member's application.
     fn is_ahead_of(&self, theirs: &Digest, cx: &Cx<'_>) -> bool {
         self.initial_digest.iter().filter(|(m, _)| cx.is_member(*m)).any(|(m, initial_digest)| {
             theirs.get(m).map_or(0, |p| p.delivered) < initial_digest.delivered

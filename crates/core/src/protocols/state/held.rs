@@ -1,4 +1,5 @@
-//! Multicasts and views that a requester holds, in order, during a state transfer.
+//! Buffers ("holds") multicasts and views, in order, while this member fetches a state. Afterwards,
+//! filters out the multicasts that the fetched state already contains.
 
 use super::applied::Applied;
 use crate::types::state_contents::{Contents, Inclusion};
@@ -17,7 +18,8 @@ const MIN_COST: u64 = 128;
 pub(super) enum Item {
     Messages(Batch),
     View(Arc<View>),
-    /// See [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
+    /// The original sender and its seqno of a message that the sequencer ordered a second time. See
+    /// [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
     OrderedAgain(Uuid, i64),
 }
 
@@ -125,17 +127,19 @@ impl Held {
 /// state contains.
 #[derive(Debug, Default)]
 pub(super) struct Contained {
+    /// The highest seqno in the state, for each sender whose messages are still filtered.
     upto: BTreeMap<Uuid, i64>,
     /// Senders from which a regular message beyond the state arrived in this turn (one event-loop
     /// iteration).
     passed: Vec<Uuid>,
+    /// The totally ordered messages that were applied, by their original senders' seqnos.
     pub(super) applied: Applied,
     /// The multicasts that the application's state currently contains: those of the last fetched
     /// state, and those delivered since.
     pub(super) contents: Contents,
 }
 
-/// The messages of a batch that are not delivered because of a state.
+/// The result of removing from a batch the messages that a fetched state supersedes.
 #[derive(Debug, Default)]
 pub(super) struct Filtered {
     /// Their credit, which must still be returned to the sender.
@@ -218,15 +222,15 @@ impl Contained {
         let Some((of, n)) = m.numbered(src) else { return Inclusion::Later };
         let upto = self.upto.get(&of).copied();
         let own = m.ordered.as_ref().map(|o| o.own);
-        let overtaken =
+        let superseded_by_state =
             upto.is_some_and(|upto| n <= upto) || own.is_some_and(|n| self.applied.has(src, n));
-        if overtaken && self.contents.is_skipped(of, n) {
+        if superseded_by_state && self.contents.is_skipped(of, n) {
             return Inclusion::Missing;
         }
         if let Some(own) = own {
             self.applied.advance(src, own, own);
         }
-        if overtaken {
+        if superseded_by_state {
             return Inclusion::Included;
         }
         self.contents.add(of, n);

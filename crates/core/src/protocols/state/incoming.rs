@@ -28,11 +28,11 @@ pub(super) struct Incoming {
     taken: u64,
     /// The byte offset up to which the provider was allowed to send.
     granted: u64,
-    /// The credit of each unconsumed chunk, keyed by the chunk's end offset.
+    /// The flow-control credit to return for each unconsumed chunk, with the chunk's end offset.
     owed: VecDeque<(u64, Consumed)>,
-    /// Whether STATE_EOF has arrived. `taken_all` is whether the application has consumed
-    /// everything.
+    /// Whether STATE_EOF has arrived.
     pub(super) sent_all: bool,
+    /// Whether the application has consumed the whole state.
     pub(super) taken_all: bool,
     /// The last time that data arrived or was consumed.
     pub(super) last_progress: Time,

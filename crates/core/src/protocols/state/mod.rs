@@ -51,7 +51,8 @@ use alloc::vec::Vec;
 
 /// The requester's next deadline (see [`fetch`]).
 const FETCH: TimerKey = TimerKey(0);
-/// The next deadline of a request that waits for a cut (see [`serve`]).
+/// The next deadline of a request that waits for a cut (see [`serve`]). It is named after
+/// BARRIER.flush_timeout, which limits the wait.
 const FLUSH: TimerKey = TimerKey(1);
 /// The next idle timeout of an outgoing stream.
 const STREAMS: TimerKey = TimerKey(2);
@@ -274,8 +275,8 @@ impl Protocol for StateTransfer {
         self.answer_sent(key, how, cx);
     }
 
-    /// Cuts the history for waiting requests. Only at the end of a turn, when no message is in
-    /// transit through the stack, is it known exactly which messages the application was given.
+    /// Takes cuts for waiting requests. Only at the end of a turn, when no message is in transit
+    /// through the stack, is it known exactly which messages the application was given.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.contained.end_turn();
         self.cut_where_possible(cx);

@@ -22,11 +22,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Maximum bytes of chunks that wait for the credit of a JGroups requester. The rest is queued
-/// here.
+/// Maximum bytes of chunks that are passed down the stack to wait for the flow-control credit of a
+/// JGroups requester. Further data stays in the stream's queue.
 const MAX_UNADMITTED_BYTES: u64 = 256_000;
 /// The interval at which the suspension of STABLE is renewed while a state is streamed to a JGroups
-/// requester.
+/// requester. The suspension keeps multicasts newer than the state available for retransmission.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The duration of each such suspension.
 const STABLE_SUSPENSION: Duration = Duration::from_secs(10);

@@ -1,14 +1,14 @@
 //! The provider's side of a state transfer.
 //!
-//! A request waits until the provider can cut its history, that is, fix the seqnos that the state
+//! A request waits until the provider can take a cut, that is, fix the seqnos that the state
 //! includes ([`super::cut`]). It also waits while this member is fetching a state itself, because
-//! its application lacks the held messages. Both waits have a timeout. The provider then cuts its
-//! history and requests the state from the application.
+//! its application has not yet seen the messages buffered during that fetch. Both waits have a
+//! timeout. The provider then takes the cut and requests the state from the application.
 //!
 //! Several requesters are served concurrently, each with its own cut and at most one request.
 //! [`super::outgoing`] sends streamed states.
 
-use super::cut::{Cut, History, Obstacle, PartialMessages};
+use super::cut::{Cut, DeliveryProgress, Obstacle, PartialMessages};
 use super::dialect::{Dialect, ParsedHeader};
 use super::fetch::Fetch;
 use super::outgoing::{CHUNK_TOKEN_BIT, Outgoing, exempt};
@@ -48,7 +48,9 @@ const MAX_EXEMPT: usize = 2_000_000;
 const FIRST_NOTICE: Duration = Duration::from_millis(100);
 const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Builds a notice that asks the requester to return the credit of the multicasts that it holds
+/// Builds a notice that asks the requester to return the flow-control credit of the multicasts that
+/// it has buffered, so that the sender of an incomplete message can send the remaining fragments.
+/// The notice is an unreliable STATE_EX, whereas a refusal is a reliable one
 /// (docs/reference/wire-extensions.md).
 fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
     let mut m = dialect.message(to, StreamingKind::Failure, None, None, Body::Empty);
@@ -61,10 +63,11 @@ fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
 pub(super) struct Serving {
     /// The progress of each requester's pending request.
     pub(super) open: BTreeMap<Uuid, Step>,
-    /// The latest attempt seen from each requester.
+    /// The id of the latest fetch attempt seen from each requester, used to ignore stale window
+    /// updates.
     pub(super) attempts: BTreeMap<Uuid, u64>,
-    /// States that flow control has not admitted yet, with the requester and the application's
-    /// token.
+    /// State messages that still wait for flow-control credit, keyed by request id, with the
+    /// requester and the token that completes the application's send.
     sending: BTreeMap<u64, (Uuid, Option<SendToken>)>,
     last_request: u64,
 }
@@ -75,7 +78,8 @@ pub(super) enum Step {
     /// The request waits for a cut, at most until `until`.
     Waiting {
         /// The requester's digest at the time of its request.
-        wanted: Digest,
+        requester_delivered: Digest,
+        /// The fragmented multicasts whose first fragments the requester had at that time.
         partial: PartialMessages,
         until: Time,
         /// The earliest time to ask the requester for credit again.
@@ -129,19 +133,19 @@ impl StateTransfer {
             Some((flush, _)) => flush,
             _ => FLUSH_TIMEOUT,
         };
-        let wanted = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
+        let requester_delivered = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
         let until = cx.now + flush;
         let partial = PartialMessages::read(m);
         self.serving.open.insert(
             src,
-            Step::Waiting { wanted, partial, until, notify_at: cx.now + FIRST_NOTICE },
+            Step::Waiting { requester_delivered, partial, until, notify_at: cx.now + FIRST_NOTICE },
         );
         if cx.armed(FLUSH).is_none_or(|at| at > until) {
             cx.arm(FLUSH, until);
         }
     }
 
-    /// Cuts the history for each waiting request that is ready. Runs at the end of a turn (one
+    /// Takes a cut for each waiting request that is ready. Runs at the end of a turn (one
     /// event-loop iteration).
     pub(super) fn cut_where_possible(&mut self, cx: &mut Cx<'_>) {
         if !self.serving.open.values().any(|s| matches!(s, Step::Waiting { .. })) {
@@ -150,16 +154,18 @@ impl StateTransfer {
         if matches!(self.fetch, Fetch::Fetching(_)) {
             return self.wait_for_own_state(cx);
         }
-        let history = History::now(cx);
+        let progress = DeliveryProgress::now(cx);
         let mut refused = Vec::new();
         let mut next: Option<Time> = None;
         let mut free_slots = self.settings.max_pool.saturating_sub(self.serving.in_progress());
         for (requester, step) in &mut self.serving.open {
-            let Step::Waiting { wanted, partial, until, notify_at } = step else { continue };
-            match history.obstacle(*requester, wanted, partial, &self.contained, cx) {
+            let Step::Waiting { requester_delivered, partial, until, notify_at } = step else {
+                continue;
+            };
+            match progress.obstacle(*requester, requester_delivered, partial, &self.contained, cx) {
                 Some(obstacle) if cx.now < *until => {
                     let mut wake = *until;
-                    if matches!(obstacle, Obstacle::Torn(_)) {
+                    if matches!(obstacle, Obstacle::MissedFragments(_)) {
                         if cx.now >= *notify_at {
                             *notify_at = cx.now + NOTICE_INTERVAL;
                             cx.send_down(delay_notice(self.settings.dialect, *requester));
@@ -169,14 +175,14 @@ impl StateTransfer {
                     next = Some(next.map_or(wake, |n| n.min(wake)));
                     continue;
                 }
-                Some(Obstacle::Torn(of)) => {
+                Some(Obstacle::MissedFragments(of)) => {
                     let why = format!(
                         "a fragmented message from {of} that the state needs is incomplete"
                     );
                     refused.push((*requester, why));
                     continue;
                 }
-                Some(Obstacle::Ahead) => {
+                Some(Obstacle::OobOutOfOrder) => {
                     let why =
                         "an OOB message was delivered ahead of messages that are still missing";
                     refused.push((*requester, why.into()));
@@ -205,7 +211,8 @@ impl StateTransfer {
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.notify_app(AppEvent::StateRequested { request, by: *requester });
-            let digest = self.contained.added_to(history.digest_for(*requester, wanted));
+            let digest =
+                self.contained.added_to(progress.digest_for(*requester, requester_delivered));
             let contents = Some(self.contained.contents.capped(&digest, cx.group().members()));
             let cut = Cut { digest, applied: self.contained.applied.numbers(), contents };
             *step = Step::Asked { request, cut };

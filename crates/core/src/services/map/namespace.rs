@@ -1,7 +1,7 @@
 //! Several maps in one replica.
 //!
 //! The entries of a named map are stored under keys that contain its name. All maps of a channel
-//! therefore share one order, one state and one outcome of a merge, and a member replicates also
+//! therefore share one order, one state and one outcome of a merge, and a member also replicates
 //! the maps that its application has not opened.
 
 use super::{Change, Unusable};

@@ -8,7 +8,7 @@ mod rows;
 use super::faults::{Faults, member_violation, run_lasted_until};
 use super::transfers::Transfers;
 use super::validity::credit_waits;
-use super::{Conditions, Limit, Violation, primary, tally};
+use super::{Conditions, Exemption, Violation, primary, tally};
 use crate::cluster::{RpcBehaviour, has_taken_effect, rpc_index};
 use crate::connections::Incarnation;
 use crate::history::{CallEnd, EventKind, History, Phase, ResponseKind, RpcRecord};
@@ -113,8 +113,8 @@ fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
 fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     let left =
         h.facts_of(c.record.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
-    let outlives = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
-    outlives.then(|| violation(h, c, "J1", "still pending when its caller left"))
+    let pending_after_leave = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
+    pending_after_leave.then(|| violation(h, c, "J1", "still pending when its caller left"))
 }
 
 /// J2: an RPC is refused only if the caller is not yet or no longer a member, or if the PRIMARY
@@ -122,7 +122,8 @@ fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
 fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.facts_of(c.record.caller).take_while(|(i, _)| *i <= end);
-    let outside = || {
+    // The caller is not a member if it is leaving or rejoining, or had no view when the RPC began.
+    let is_non_member = || {
         known().any(|(_, f)| matches!(f.event, EventKind::LeaveRequested | EventKind::Rejoining(_)))
             || !known().any(|(i, f)| matches!(f.event, EventKind::View(_)) && i < c.began)
     };
@@ -133,14 +134,14 @@ fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
         && h.primary.minority == Minority::Leave
         && known().any(|(_, f)| in_minority(&f.event));
     let justified = match result {
-        Err(SendRefusal::Closed) => outside(),
+        Err(SendRefusal::Closed) => is_non_member(),
         Err(SendRefusal::NotPrimary) => {
             h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })))
         }
         _ => false,
     };
-    let limit = leaves_minority.then_some(Limit::LeavingMinority);
-    tally::violates("J2", justified, limit)
+    let exemption = leaves_minority.then_some(Exemption::LeavingMinority);
+    tally::violates("J2", justified, exemption)
         .then(|| violation(h, c, "J2", &format!("refused without cause: {result:?}")))
 }
 
@@ -221,20 +222,21 @@ fn responses_arrive(
         let caller = rpc.record.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
         let ended_early = h.facts[to].at <= deadline || rpc.record.wait == Wait::None;
-        let limit = (!stay_in_common_view(h, caller, callee, since, deadline))
-            .then_some(Limit::SeparatedMembers);
-        let limit = limit.or(held.then_some(Limit::Backpressure));
-        let limit =
-            limit.or((!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults));
+        let exemption = (!stay_in_common_view(h, caller, callee, since, deadline))
+            .then_some(Exemption::SeparatedMembers);
+        let exemption = exemption.or(held.then_some(Exemption::Backpressure));
+        let exemption = exemption
+            .or((!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults));
         let arrived = |r: &MemberResponse| {
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
         };
         let received = outcome.rows.iter().any(|r| r.member == *m && arrived(r));
+        // A missing response proves nothing if the RPC or the run ended before the deadline.
         if !received && (ended_early || !run_lasted_until(h, deadline)) {
             continue;
         }
-        if tally::violates("J5/time", received, limit) {
+        if tally::violates("J5/time", received, exemption) {
             let text = format!("the response that {} sent at {at} did not arrive", h.name_of(*m));
             found.push(violation(h, rpc, "J5", &text));
         }
@@ -277,9 +279,9 @@ fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Optio
     let missing = !all
         && all_rows(|s| has_taken_effect(s) || *s == Status::Failed(Failure::MissingFromState));
     let refused = matches!(c.ended, Some((_, Err(SendRefusal::NotPrimary))));
-    let limit = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
-    let limit = limit.or(missing.then_some(Limit::IncompleteProvider));
-    tally::violates(invariant, all, limit)
+    let exemption = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
+    let exemption = exemption.or(missing.then_some(Exemption::IncompleteProvider));
+    tally::violates(invariant, all, exemption)
         .then(|| violation(h, c, invariant, "lacks responses although no fault was active"))
 }
 

@@ -3,7 +3,7 @@
 
 use super::super::faults::{imprecision, position_after};
 use super::super::transfers::Transfers;
-use super::{Executions, Limit, Rpc, Violation, first_views, tally, violation};
+use super::{Executions, Exemption, Rpc, Violation, first_views, tally, violation};
 use crate::cluster::{StateEnded, value};
 use crate::history::{EventKind, History, ResponseKind};
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable, Wait};
@@ -105,8 +105,11 @@ impl EndedRpc<'_> {
         let (op, m) = (self.rpc.op, row.member);
         let responded =
             executions.responded.get(&(op, m)).filter(|(i, _)| *i < self.to).map(|(_, g)| *g);
-        let done = executions.executed.contains_key(&(op, m));
-        let out = |certain| self.later(h, views, certain).any(|(_, v)| self.is_removed(h, m, v));
+        let was_executed = executions.executed.contains_key(&(op, m));
+        let was_removed =
+            |certain| self.later(h, views, certain).any(|(_, v)| self.is_removed(h, m, v));
+        // Each status requires evidence in the history: the matching response, a view that removed
+        // the target, or an expired timeout. Statuses that simulated RPCs cannot cause are wrong.
         let correct = match &row.status {
             Status::Answered(reply) => {
                 responded == Some(ResponseKind::Value) && *reply == value(op, m)
@@ -115,20 +118,20 @@ impl EndedRpc<'_> {
                 responded == Some(ResponseKind::Error) && message == "asked for"
             }
             Status::Failed(Failure::CoveredByState) => {
-                !done && self.is_in_state(h, m, self.to, executions)
+                !was_executed && self.is_in_state(h, m, self.to, executions)
             }
-            Status::Failed(Failure::MissingFromState) => !done && self.is_reported(h, m),
+            Status::Failed(Failure::MissingFromState) => !was_executed && self.is_reported(h, m),
             Status::Failed(Failure::Overloaded | Failure::Unreadable) => false,
             Status::NoSuchMethod => responded == Some(ResponseKind::NoSuchMethod),
-            Status::Left => out(false),
+            Status::Left => was_removed(false),
             Status::Unreachable(Unreachable::NotMember) => {
-                !done && first_views(h, self.rpc).iter().any(|v| !v.contains(m))
+                !was_executed && first_views(h, self.rpc).iter().any(|v| !v.contains(m))
             }
             Status::Unreachable(Unreachable::OnlyValues) | Status::Rejected => false,
             Status::TimedOut { sent } => {
                 let within = self.rpc.record.within;
                 let early = self.ended(h) + imprecision(within) < self.began(h) + within;
-                !early && (*sent || !done)
+                !early && (*sent || !was_executed)
             }
             Status::NotAwaited => true,
         };
@@ -165,13 +168,15 @@ impl EndedRpc<'_> {
         h.incarnation_of(target).and_then(report).is_some_and(|at| at < self.to)
     }
 
-    /// Returns the limit (documented exemption) that applies if the caller was waiting for a state
-    /// transfer when the view was installed. A transfer holds back views, so the RPC learns of the
-    /// removal late.
-    fn held_back(&self, h: &History, view_installed: Time) -> Option<Limit> {
+    /// Returns the documented exemption that applies if the caller was waiting for a state transfer
+    /// when the view was installed. A transfer holds back views, so the RPC learns of the removal
+    /// late.
+    fn held_back(&self, h: &History, view_installed: Time) -> Option<Exemption> {
         let turn =
             h.facts.partition_point(|f| f.at < view_installed)..position_after(h, view_installed);
-        self.transfers.is_fetching(self.rpc.record.caller, turn).then_some(Limit::HeldBackByState)
+        self.transfers
+            .is_fetching(self.rpc.record.caller, turn)
+            .then_some(Exemption::HeldBackByState)
     }
 
     /// J3: once a view removes a target, the RPC stops waiting for it. The target must not end as

@@ -24,7 +24,7 @@ fn call_with(
     e: RpcBehaviour,
 ) -> OpId {
     let op = rpc_op(h.calls.len());
-    let to = to.map(|to| to.iter().map(|l| id(*l)).collect());
+    let to = to.map(|to| to.iter().map(|process| id(*process)).collect());
     let record =
         RpcRecord { caller: from, to, wait, within: WITHIN, behaviour: e, nested_in: None };
     h.calls.push(record);
@@ -43,8 +43,8 @@ fn execute(h: &mut History, at: Incarnation, op: OpId, given: ResponseKind) {
 }
 
 fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Incarnation, Status)]) {
-    let row = |(l, status): &(Incarnation, Status)| MemberResponse {
-        member: id(*l),
+    let row = |(process, status): &(Incarnation, Status)| MemberResponse {
+        member: id(*process),
         status: status.clone(),
     };
     let outcome = CallOutcome { rows: rows.iter().map(row).collect() };
@@ -68,10 +68,10 @@ const TIMED_OUT: Status = Status::TimedOut { sent: true };
 fn rpc_with_all_responses_passes() {
     let mut h = together();
     let op = call(&mut h, A, None, Wait::All);
-    for l in [A, B, C] {
-        execute(&mut h, l, op, ResponseKind::Value);
+    for process in [A, B, C] {
+        execute(&mut h, process, op, ResponseKind::Value);
     }
-    end(&mut h, op, &[A, B, C].map(|l| answered(op, l)));
+    end(&mut h, op, &[A, B, C].map(|process| answered(op, process)));
     assert!(check(&h, &conditions()).is_empty());
 }
 
@@ -162,7 +162,9 @@ fn wrong_target_status_violates_j2() {
 
 #[test]
 fn wrong_duplicate_or_missing_targets_violate_j2() {
-    let rows = |of: &[Incarnation], op| of.iter().map(|l| answered(op, *l)).collect::<Vec<_>>();
+    let rows = |of: &[Incarnation], op| {
+        of.iter().map(|process| answered(op, *process)).collect::<Vec<_>>()
+    };
     for (to, of, valid) in [
         (None, [A, B, C].as_slice(), true),
         (None, &[A, B], false),
@@ -174,7 +176,7 @@ fn wrong_duplicate_or_missing_targets_violate_j2() {
     ] {
         let mut h = together();
         let op = call(&mut h, A, to, Wait::All);
-        of.iter().for_each(|l| execute(&mut h, *l, op, ResponseKind::Value));
+        of.iter().for_each(|process| execute(&mut h, *process, op, ResponseKind::Value));
         end(&mut h, op, &rows(of, op));
         assert_eq!(found(&h).contains(&"J2"), !valid, "{to:?} {of:?}");
     }
@@ -252,13 +254,13 @@ fn rpc_ended_early_by_an_error_violates_j4() {
         let mut h = together();
         let op = call(&mut h, A, None, wait);
         let mut rows = Vec::new();
-        for (l, g) in [A, B].into_iter().zip(given) {
-            execute(&mut h, l, op, g);
+        for (process, g) in [A, B].into_iter().zip(given) {
+            execute(&mut h, process, op, g);
             rows.push(match g {
-                ResponseKind::Value => answered(op, l),
+                ResponseKind::Value => answered(op, process),
                 _ => {
                     let message = "asked for".into();
-                    (l, Status::Failed(Failure::Error { class: None, message }))
+                    (process, Status::Failed(Failure::Error { class: None, message }))
                 }
             });
         }
@@ -298,8 +300,8 @@ fn joining_member_may_execute_only_rpcs_to_all() {
         (Some(&[B, C]), false),
     ] {
         let mut h = trio();
-        for l in [A, B] {
-            install(&mut h, l, 3, A, &[A, B]);
+        for process in [A, B] {
+            install(&mut h, process, 3, A, &[A, B]);
         }
         let op = call(&mut h, A, to, Wait::None);
         execute(&mut h, C, op, ResponseKind::Value);
@@ -307,9 +309,9 @@ fn joining_member_may_execute_only_rpcs_to_all() {
         let rows: Vec<(Incarnation, Status)> = to
             .unwrap_or(&[A, B])
             .iter()
-            .map(|l| match *l {
+            .map(|process| match *process {
                 C => non_member.clone(),
-                l => (l, Status::NotAwaited),
+                process => (process, Status::NotAwaited),
             })
             .collect();
         end(&mut h, op, &rows);

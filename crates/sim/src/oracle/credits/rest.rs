@@ -25,7 +25,7 @@
 //! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
 //! maximum, and the first credit request repairs a deficit (decision 008).
 
-use super::super::{Limit, Violation, tally};
+use super::super::{Exemption, Violation, tally};
 use super::grants::{Grant, Grants};
 use super::ledger::{Ledger, account_start_time};
 use super::meter::{Meter, cost_between};
@@ -80,7 +80,7 @@ pub(super) fn check(
     let excess = in_flight(h, meter, p, &begun) + late_grants(grants, &begun);
     let violates = |invariant, exact: bool, explained: bool| {
         let drift = explained && !exact;
-        tally::violates(invariant, exact, drift.then_some(Limit::CreditDrift))
+        tally::violates(invariant, exact, drift.then_some(Exemption::CreditDrift))
     };
     if violates("E2", sum <= at_sender.max, sum <= at_sender.max + excess) {
         let text = format!("{parts} exceeds {} by more than the explained {excess}", at_sender.max);

@@ -6,13 +6,13 @@
 //! no copies, so they can only detect a difference.
 //!
 //! False alarms are checked too, as `C11a/event`: raising `FlushIncomplete` is a violation unless
-//! deliveries differed or a documented limit (exemption) applied. The statistics count every
-//! removal of a member as a case, with or without the event. The share of exempted cases therefore
-//! shows how often a false alarm would go unnoticed.
+//! deliveries differed or a documented exemption applied. The statistics count every removal of a
+//! member as a case, with or without the event. The share of exempted cases therefore shows how
+//! often a false alarm would go unnoticed.
 
 use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Fact, History, MessageId};
 use crate::network::Host;
@@ -96,8 +96,9 @@ struct TailChecker<'a> {
 
 impl<'a> TailChecker<'a> {
     fn of(h: &'a History, ordered: bool) -> Self {
-        let members = h.all_incarnations().filter(|l| capabilities::is_rgroups(h.id(*l)));
-        let transitions = members.flat_map(|l| transitions(h, l)).collect();
+        let members =
+            h.all_incarnations().filter(|process| capabilities::is_rgroups(h.id(*process)));
+        let transitions = members.flat_map(|process| transitions(h, process)).collect();
         let (sent, transfers) = (sent(h), Transfers::of(h));
         Self {
             h,
@@ -156,33 +157,38 @@ impl<'a> TailChecker<'a> {
         let since = start(h, p, sender).zip(start(h, q, sender)).map(|(a, b)| a.max(b));
         let difference = self.difference(p, q, sender, since.unwrap_or(0), true);
         let reported = |p: &Transition| {
-            let mut of = p.incomplete.iter().flat_map(|u| &u.of);
+            let mut of = p.incomplete.iter().flat_map(|flush_event| &flush_event.of);
             of.any(|m| *m == s || self.ordered && *m == p.from.coordinator())
         };
-        let knows = |p: &Transition, q: &Transition| {
+        let had_in_view = |p: &Transition, q: &Transition| {
             !p.to.is_merge() || p.from.contains(h.id(q.incarnation))
         };
-        let limit = if !capabilities::share_tails(h.id(p.incarnation), h.id(q.incarnation)) {
-            Some(Limit::NoTailRepair)
+        // A difference is exempt if the two members cannot repair tails for each other, if one
+        // reported the tail as incomplete, if they were separated, or if the sequencer explains
+        // it.
+        let exemption = if !capabilities::share_tails(h.id(p.incarnation), h.id(q.incarnation)) {
+            Some(Exemption::NoTailRepair)
         } else if reported(p) || reported(q) {
-            Some(Limit::UnknownTail)
-        } else if since.is_none() || !knows(p, q) && !knows(q, p) {
-            Some(Limit::SeparatedMembers)
+            Some(Exemption::UnknownTail)
+        } else if since.is_none() || !had_in_view(p, q) && !had_in_view(q, p) {
+            Some(Exemption::SeparatedMembers)
         } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
-            Some(Limit::LostSequencerTail)
-        } else if difference.is_some_and(|(.., lacks)| {
-            self.lagged_behind_sequencer(if lacks == p.incarnation { p } else { q }, s)
+            Some(Exemption::LostSequencerTail)
+        } else if difference.is_some_and(|(.., lacking_member)| {
+            self.lagged_behind_sequencer(if lacking_member == p.incarnation { p } else { q }, s)
         }) {
-            Some(Limit::NoTailRepair)
+            Some(Exemption::NoTailRepair)
         } else {
             None
         };
-        let violated = tally::violates("C11a", difference.is_none(), limit);
-        let (m, has, lacks) = difference.filter(|_| violated)?;
-        let (has, sender, lacks) = (h.name(has), h.name(sender), h.name(lacks));
+        let violated = tally::violates("C11a", difference.is_none(), exemption);
+        let (m, deliverer, lacking_member) = difference.filter(|_| violated)?;
+        let (deliverer, sender, lacking_member) =
+            (h.name(deliverer), h.name(sender), h.name(lacking_member));
         let (view, m) = (p.to.id.id, m.0);
-        let text =
-            format!("before view {view}, {has} delivered #{m} of {sender}, but {lacks} did not");
+        let text = format!(
+            "before view {view}, {deliverer} delivered #{m} of {sender}, but {lacking_member} did not"
+        );
         Some(Violation::new("C11a", text))
     }
 
@@ -240,13 +246,17 @@ impl<'a> TailChecker<'a> {
             | EventKind::ObjectOpStarted(_) => true,
             _ => false,
         });
-        tally::violates("C11a/event", holds, may_be_hidden.then(|| discard_limit(h, incarnation)))
-            .then(|| {
-                let (name, sender) = (h.name(incarnation), h.name(sender));
-                let text =
-                    format!("{name} raised FlushIncomplete for {sender}, but has all its messages");
-                Violation::new("C11a", text)
-            })
+        tally::violates(
+            "C11a/event",
+            holds,
+            may_be_hidden.then(|| discard_exemption(h, incarnation)),
+        )
+        .then(|| {
+            let (name, sender) = (h.name(incarnation), h.name(sender));
+            let text =
+                format!("{name} raised FlushIncomplete for {sender}, but has all its messages");
+            Violation::new("C11a", text)
+        })
     }
 
     /// Returns whether one of `survivors` raised `FlushIncomplete` for a departed sequencer after
@@ -257,7 +267,9 @@ impl<'a> TailChecker<'a> {
                 && survivors.iter().any(|p| p.incarnation == q.incarnation && q.at <= p.at)
         };
         let names_sequencer = |q: &Transition| {
-            q.incomplete.as_ref().is_some_and(|u| u.of.contains(&q.from.coordinator()))
+            q.incomplete
+                .as_ref()
+                .is_some_and(|flush_event| flush_event.of.contains(&q.from.coordinator()))
         };
         self.ordered && self.transitions.iter().any(|q| since_sent(q) && names_sequencer(q))
     }
@@ -280,24 +292,30 @@ impl<'a> TailChecker<'a> {
         };
         let (of_p, of_q) = (delivered(h, p, h.id(sender)), delivered(h, q, h.id(sender)));
         of_p.symmetric_difference(&of_q).find_map(|m| {
-            let (has, lacks) = if of_p.contains(m) {
+            let (deliverer, lacking_member) = if of_p.contains(m) {
                 (p.incarnation, q.incarnation)
             } else {
                 (q.incarnation, p.incarnation)
             };
             let message = h.message(*m);
+            // Only a reliable multicast that was sent after `since` and addressed to the member
+            // that lacks it counts as a difference.
             let required = message.reliable
-                && (message.loopback || lacks != sender)
+                && (message.loopback || lacking_member != sender)
                 && self
                     .sent
                     .get(m)
                     .is_some_and(|at| *at > since && (!addressed_to_both || for_both(*at)));
-            (required && !self.transfers.replaces(lacks, *m)).then_some((*m, has, lacks))
+            (required && !self.transfers.replaces(lacking_member, *m)).then_some((
+                *m,
+                deliverer,
+                lacking_member,
+            ))
         })
     }
 
     /// Checks that the `FlushIncomplete` of `p` had a cause. If `p` has no such event, only records
-    /// in the statistics whether a limit would have excused one for the members in `removed`.
+    /// in the statistics whether an exemption would have excused one for the members in `removed`.
     fn false_event(
         &self,
         p: &Transition,
@@ -309,7 +327,7 @@ impl<'a> TailChecker<'a> {
             FlushIncompleteEvent { at: h.facts[p.at].at, since: p.waited_since, of: removed };
         let incomplete = p.incomplete.as_ref().unwrap_or(&hypothetical);
         let holds = p.incomplete.is_none() || self.deliveries_differ(p, incomplete, together);
-        tally::violates("C11a/event", holds, self.limit(p, incomplete)).then(|| {
+        tally::violates("C11a/event", holds, self.exemption(p, incomplete)).then(|| {
             let (name, view) = (h.name(p.incarnation), p.to.id.id);
             let text = format!("{name} raised FlushIncomplete before view {view} without cause");
             Violation::new("C11a", text)
@@ -341,30 +359,30 @@ impl<'a> TailChecker<'a> {
         })
     }
 
-    /// Returns the limit under which `p` may raise `incomplete` although the survivors delivered the
-    /// same messages.
-    fn limit(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> Option<Limit> {
+    /// Returns the exemption under which `p` may raise `incomplete` although the survivors
+    /// delivered the same messages.
+    fn exemption(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> Option<Exemption> {
         let (h, own) = (self.h, self.h.id(p.incarnation));
         let incarnations: Vec<Incarnation> =
             p.survivors().filter_map(|m| h.incarnation_of(m)).collect();
         let timed_out = incomplete.at >= incomplete.since + MIN_REPORT_WAIT;
         if p.survivors().any(|m| !capabilities::is_rgroups(m)) {
-            Some(Limit::JavaMembers)
+            Some(Exemption::JavaMembers)
         } else if p.survivors().any(|m| p.to.reunites(own, m)) {
-            Some(Limit::TailInMerge)
+            Some(Exemption::TailInMerge)
         } else if timed_out
             && was_unreachable(h, &self.faults, &incarnations, incomplete.since, incomplete.at)
             || self.was_reported_before(p, incomplete, &incarnations)
         {
-            Some(Limit::UnknownTail)
+            Some(Exemption::UnknownTail)
         } else if timed_out && self.followed_another_view(p, incomplete, &incarnations) {
-            Some(Limit::ConcurrentViews)
+            Some(Exemption::ConcurrentViews)
         } else if self.lacks_common_start(p, incomplete, &incarnations) {
-            Some(Limit::TailWithoutCommonStart)
+            Some(Exemption::TailWithoutCommonStart)
         } else if self.positions_differ(p, incomplete, &incarnations)
             || self.merge_replaced_sequencer(p, incomplete)
         {
-            Some(Limit::NoTailRepair)
+            Some(Exemption::NoTailRepair)
         } else {
             None
         }
@@ -385,7 +403,9 @@ impl<'a> TailChecker<'a> {
         // member has returned since.
         let skipped = |q: &&Transition| q.to.id.id > p.from.id.id;
         let events = self.transitions.iter().filter(earlier).filter(skipped);
-        events.flat_map(|q| &q.incomplete).any(|u| u.of.iter().any(|m| incomplete.of.contains(m)))
+        events
+            .flat_map(|q| &q.incomplete)
+            .any(|flush_event| flush_event.of.iter().any(|m| incomplete.of.contains(m)))
     }
 
     /// Returns whether a survivor could not report because it was in, or waited for, another view.
@@ -511,12 +531,13 @@ impl<'a> TailChecker<'a> {
     }
 }
 
-/// Returns the limit under which `incarnation` discards the ordered messages of a removed member.
-pub(super) fn discard_limit(h: &History, incarnation: Incarnation) -> Limit {
+/// Returns the exemption under which `incarnation` discards the ordered messages of a removed
+/// member.
+pub(super) fn discard_exemption(h: &History, incarnation: Incarnation) -> Exemption {
     if capabilities::repairs_tails(h.id(incarnation)) {
-        Limit::OrderedInSkippedView
+        Exemption::OrderedInSkippedView
     } else {
-        Limit::NoTailRepair
+        Exemption::NoTailRepair
     }
 }
 
@@ -537,14 +558,16 @@ pub(super) fn was_unreachable(
     since: Time,
     until: Time,
 ) -> bool {
-    let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= until);
+    let departed =
+        |process: &Incarnation| h.departure_of(*process).is_some_and(|i| h.facts[i].at <= until);
     let overlaps = |from: Time, to: Time| from <= until && to + RECOVERY >= since;
     let stopped = faults.spans().iter().any(|s| {
         matches!(s.kind, FaultKind::Frozen | FaultKind::Slow)
-            && s.of.is_some_and(|l| members.contains(&l))
+            && s.of.is_some_and(|process| members.contains(&process))
             && overlaps(s.from, s.to)
     });
-    let hosts: BTreeSet<Host> = members.iter().map(|l| h.incarnations[l.0].host).collect();
+    let hosts: BTreeSet<Host> =
+        members.iter().map(|process| h.incarnations[process.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
     stopped || members.iter().any(departed) || link_outages(h).into_iter().any(is_between)
@@ -594,7 +617,7 @@ fn was_in_rival_view(
             .members
             .iter()
             .filter_map(|m| h.incarnation_of(*m))
-            .any(|l| h.incarnations[l.0].host == host)
+            .any(|process| h.incarnations[process.0].host == host)
     };
     // The partition must overlap the wait, or the arrival of the other coordinator's view.
     let is_partitioned = |rival: Time| {
@@ -663,7 +686,7 @@ fn was_lost_in_partition(
     until: Time,
 ) -> bool {
     let Some(sender) = h.incarnation_of(s) else { return false };
-    let host = |l: Incarnation| h.incarnations[l.0].host;
+    let host = |process: Incarnation| h.incarnations[process.0].host;
     let unreached = |at: Time| {
         let hosts = || survivors.iter().map(|q| host(*q));
         // An outage in either direction stalls the connection and prevents retransmission requests.
@@ -694,7 +717,7 @@ fn was_lost_in_partition(
             && h.message(message).reliable
         {
             multicasts.insert(message);
-            if f.incarnation.is_some_and(|l| survivors.contains(&l)) {
+            if f.incarnation.is_some_and(|process| survivors.contains(&process)) {
                 unreached_sends.remove(&message);
             }
         }
@@ -749,9 +772,9 @@ fn sent(h: &History) -> BTreeMap<MessageId, usize> {
 ///
 /// Returns `None` if `s` never installed such a view, or if their last merges differ.
 fn start(h: &History, p: &Transition, s: Incarnation) -> Option<usize> {
-    let me = h.id(p.incarnation);
+    let own_id = h.id(p.incarnation);
     let of_s = h.views_of(s);
-    let joined = of_s.iter().find(|(i, v)| v.contains(me) && *i < p.at).map(|(i, _)| *i)?;
+    let joined = of_s.iter().find(|(i, v)| v.contains(own_id) && *i < p.at).map(|(i, _)| *i)?;
     let merges = |views: Vec<(usize, Arc<View>)>| {
         let merged = views.into_iter().filter(|(i, v)| v.is_merge() && *i < p.at);
         merged.last().map(|(i, v)| (i, v.id))

@@ -19,8 +19,8 @@ fn after_a_departs(both: bool, frozen: bool, unknown: bool) -> Vec<Violation> {
     if unknown {
         push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
     }
-    for l in [B, C] {
-        install(&mut h, l, 9, B, &[B, C]);
+    for member in [B, C] {
+        install(&mut h, member, 9, B, &[B, C]);
     }
     check(&h)
 }
@@ -42,8 +42,8 @@ fn sent_in_view_with(others: &[Incarnation]) -> Vec<Violation> {
     install(&mut h, A, 8, A, &members);
     let m = send(&mut h, A, None);
     deliver(&mut h, B, m);
-    for l in [B, C] {
-        install(&mut h, l, 9, B, &[B, C]);
+    for member in [B, C] {
+        install(&mut h, member, 9, B, &[B, C]);
     }
     check(&h)
 }
@@ -81,10 +81,10 @@ fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> 
     let later = now(&h) + RECOVERY;
     wait_for_view(&mut h, later);
     let later = later + MIN_REPORT_WAIT;
-    for l in [B, C] {
+    for member in [B, C] {
         let of = vec![id(A)];
-        push_at(&mut h, later, Some(l), EventKind::Trace(Trace::FlushIncomplete { of }));
-        install(&mut h, l, 9, B, &[B, C]);
+        push_at(&mut h, later, Some(member), EventKind::Trace(Trace::FlushIncomplete { of }));
+        install(&mut h, member, 9, B, &[B, C]);
     }
     check(&h)
 }
@@ -125,8 +125,8 @@ fn missed_merge_justifies_flush_incomplete() {
         both_report_incomplete(move |h| {
             let partitions = [view(3, A, &[A, B]), view(3, C, &[C])];
             let v = rgroups_core::View { subgroups: partitions.into(), ..view(5, A, &[A, B, C]) };
-            for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
-                push(h, l, EventKind::View(Arc::new(v.clone())));
+            for member in if c_too { vec![A, B, C] } else { vec![A, B] } {
+                push(h, member, EventKind::View(Arc::new(v.clone())));
             }
         })
     };
@@ -138,8 +138,8 @@ fn missed_merge_justifies_flush_incomplete() {
 fn skipped_previous_view_justifies_flush_incomplete() {
     let with_extra_view = |c_too: bool| {
         both_report_incomplete(move |h| {
-            for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
-                install(h, l, 5, A, &[A, B, C]);
+            for member in if c_too { vec![A, B, C] } else { vec![A, B] } {
+                install(h, member, 5, A, &[A, B, C]);
             }
         })
     };
@@ -180,8 +180,8 @@ fn multicast_lost_in_partition_justifies_flush_incomplete() {
             let m = send(h, A, None);
             deliver(h, A, m);
             push(h, A, EventKind::Split([].into()));
-            if let Some(l) = had_by {
-                deliver(h, l, m);
+            if let Some(member) = had_by {
+                deliver(h, member, m);
             }
         })
     };
@@ -210,7 +210,7 @@ fn flush_incomplete_without_repair_needs_different_seqnos() {
             push(&mut h, incarnation, EventKind::Trace(position));
         }
         push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
-        [B, C].into_iter().for_each(|l| install(&mut h, l, 9, B, &[B, C]));
+        [B, C].into_iter().for_each(|member| install(&mut h, member, 9, B, &[B, C]));
         check(&h).len()
     };
     assert_eq!([(5, vec![]), (4, vec![]), (5, vec![7])].map(violations), [1, 0, 0]);
@@ -225,9 +225,11 @@ fn only_discarded_ordered_tails_are_reported() {
             h.add_incarnation(Host(i), format!("M{i}"), id);
         }
         let install = |h: &mut History, number, incarnations: &[Incarnation]| {
-            let members: Vec<Uuid> = incarnations.iter().map(|l| ids[l.0]).collect();
+            let members: Vec<Uuid> = incarnations.iter().map(|member| ids[member.0]).collect();
             let view = Arc::new(View::new(number, ids[0], members));
-            incarnations.iter().for_each(|l| push(h, *l, EventKind::View(Arc::clone(&view))));
+            incarnations
+                .iter()
+                .for_each(|member| push(h, *member, EventKind::View(Arc::clone(&view))));
         };
         install(&mut h, 3, &[A, B, C]);
         let tail = send(&mut h, B, None);
@@ -250,8 +252,8 @@ fn only_discarded_ordered_tails_are_reported() {
 
 #[test]
 fn flush_incomplete_for_skipped_view_may_be_repeated() {
-    let unknown = |h: &mut History, l| {
-        push(h, l, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
+    let unknown = |h: &mut History, member| {
+        push(h, member, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
     };
     let mut h = together();
     push(&mut h, C, EventKind::Frozen(true));

@@ -25,59 +25,67 @@ pub(super) type StateId = u32;
 
 /// A node state. All input sequences that lead to it are equivalent.
 #[derive(Debug)]
-struct State {
+struct NodeState {
     /// The index of the node.
-    site: usize,
+    node_index: usize,
     /// One transition into this state: the previous state, the input and the time.
     origin: Option<(StateId, InputId, Time)>,
     /// The node's next timer deadline.
     deadline: Option<Time>,
+    /// The view that the node has installed.
     view: Option<Arc<View>>,
     /// Hash of the sequence of facts (views, deliveries and other events) that the node has
     /// reported so far. The oracles (invariant checkers) base their verdict on these facts.
-    seen: u64,
+    facts_hash: u64,
 }
 
 /// A node's response to an input.
 #[derive(Debug)]
 pub(super) struct Transition {
+    /// The node's state after the input.
     pub(super) to: StateId,
-    /// The facts for the oracles.
+    /// The events that the node reported, for the oracles (invariant checkers).
     pub(super) facts: Vec<EventKind>,
     /// The packets sent, one per receiver.
     pub(super) packets: Vec<InputId>,
 }
 
-/// The explored states and steps of all nodes.
+/// Runs the nodes and caches every node state and transition, so that each is computed once.
 #[derive(Debug)]
-pub(super) struct Memo {
+pub(super) struct StateCache {
+    /// The protocol stack that every node runs.
     plan: StackPlan,
-    nodes: Vec<NodeEnv>,
-    states: Vec<State>,
+    /// The identity, address and random seed of each node, by node index.
+    envs: Vec<NodeEnv>,
+    /// All distinct node states, indexed by `StateId`.
+    states: Vec<NodeState>,
     /// States keyed by the hash of the node's serialized state and the hash of its observed facts.
-    known: HashMap<(u64, u64), StateId>,
+    state_ids: HashMap<(u64, u64), StateId>,
+    /// All distinct inputs, indexed by `InputId`.
     inputs: Vec<Input>,
-    ids: HashMap<Input, InputId>,
+    /// The reverse index of `inputs`.
+    input_ids: HashMap<Input, InputId>,
     /// The memoized transitions, by state, input and time.
     steps: HashMap<(StateId, InputId, Time), Rc<Transition>>,
     /// Cache of node instances by their current state. The newest states are kept.
     live: BTreeMap<StateId, Node>,
-    /// Transitions that reached a known state by a different path.
+    /// Transitions that reached a known state by a different path, as (state reached, previous
+    /// state, input, time).
     alternative_paths: Vec<(StateId, StateId, InputId, Time)>,
 }
 
 /// Maximum number of cached node instances.
 const MAX_LIVE: usize = 256;
 
-impl Memo {
+impl StateCache {
     pub(super) fn new(plan: StackPlan) -> Self {
         Self {
             plan,
-            nodes: Vec::new(),
+            envs: Vec::new(),
             states: Vec::new(),
-            known: HashMap::new(),
+            state_ids: HashMap::new(),
             inputs: Vec::new(),
-            ids: HashMap::new(),
+            input_ids: HashMap::new(),
             steps: HashMap::new(),
             live: BTreeMap::new(),
             alternative_paths: Vec::new(),
@@ -86,20 +94,20 @@ impl Memo {
 
     /// Adds a node and returns its initial state.
     pub(super) fn add(&mut self, env: NodeEnv) -> StateId {
-        let site = self.nodes.len();
-        self.nodes.push(env);
-        let node = self.build(site);
-        self.state_of(site, node, None, 0)
+        let node_index = self.envs.len();
+        self.envs.push(env);
+        let node = self.build(node_index);
+        self.state_of(node_index, node, None, 0)
     }
 
     /// Interns an input and returns its id.
     pub(super) fn id(&mut self, input: Input) -> InputId {
-        if let Some(id) = self.ids.get(&input) {
+        if let Some(id) = self.input_ids.get(&input) {
             return *id;
         }
         let id = self.inputs.len() as InputId;
         self.inputs.push(input.clone());
-        self.ids.insert(input, id);
+        self.input_ids.insert(input, id);
         id
     }
 
@@ -129,18 +137,18 @@ impl Memo {
     }
 
     /// Returns the hash of the facts observed up to a state.
-    pub(super) fn seen(&self, state: StateId) -> u64 {
-        self.states[state as usize].seen
+    pub(super) fn facts_hash(&self, state: StateId) -> u64 {
+        self.states[state as usize].facts_hash
     }
 
     /// Returns the UUID of a node.
-    pub(super) fn identity(&self, site: usize) -> Uuid {
-        self.nodes[site].local
+    pub(super) fn identity(&self, node_index: usize) -> Uuid {
+        self.envs[node_index].local
     }
 
     /// Returns the name of a node.
-    pub(super) fn name(&self, site: usize) -> &str {
-        &self.nodes[site].name
+    pub(super) fn name(&self, node_index: usize) -> &str {
+        &self.envs[node_index].name
     }
 
     /// Returns the number of distinct node states and the number of node steps executed.
@@ -148,12 +156,16 @@ impl Memo {
         (self.states.len() as u64, self.steps.len() as u64)
     }
 
+    /// Applies an input to a real node that is in state `from`, and returns the transition.
     fn execute(&mut self, mut node: Node, from: StateId, input: InputId, now: Time) -> Transition {
         let (facts, sent) = feed(&mut node, &self.inputs[input as usize], now);
-        let State { site, seen, .. } = self.states[from as usize];
-        let seen = facts.iter().fold(seen, |seen, fact| seen_after(seen, fact, now));
-        let to = self.state_of(site, node, Some((from, input, now)), seen);
-        let packets = sent.into_iter().flat_map(|(cast, bytes)| self.packets(site, cast, &bytes));
+        let NodeState { node_index, facts_hash, .. } = self.states[from as usize];
+        let facts_hash = facts
+            .iter()
+            .fold(facts_hash, |facts_hash, fact| extend_facts_hash(facts_hash, fact, now));
+        let to = self.state_of(node_index, node, Some((from, input, now)), facts_hash);
+        let packets =
+            sent.into_iter().flat_map(|(cast, bytes)| self.packets(node_index, cast, &bytes));
         let packets = packets.collect();
         Transition { to, facts, packets }
     }
@@ -164,7 +176,7 @@ impl Memo {
             Cast::Group | Cast::Discovery => *to != from,
             Cast::To(address) => address == addresses::transport(Host(*to)),
         };
-        let receivers: Vec<usize> = (0..self.nodes.len()).filter(is_receiver).collect();
+        let receivers: Vec<usize> = (0..self.envs.len()).filter(is_receiver).collect();
         let discovery = matches!(cast, Cast::Discovery);
         let packet = |to| {
             let (from, to, bytes) = (from as u8, to as u8, bytes.clone());
@@ -176,13 +188,13 @@ impl Memo {
     /// Returns the id of the node's current state, and caches the node.
     fn state_of(
         &mut self,
-        site: usize,
+        node_index: usize,
         node: Node,
         origin: Option<(StateId, InputId, Time)>,
-        seen: u64,
+        facts_hash: u64,
     ) -> StateId {
-        let key = (state_hash(&node), seen);
-        let id = match self.known.get(&key) {
+        let key = (state_hash(&node), facts_hash);
+        let id = match self.state_ids.get(&key) {
             Some(id) => {
                 self.alternative_paths
                     .extend(origin.map(|(from, input, now)| (*id, from, input, now)));
@@ -191,14 +203,14 @@ impl Memo {
             None => {
                 let id = self.states.len() as StateId;
                 let view = node.stack().group().view.clone();
-                self.states.push(State {
-                    site,
+                self.states.push(NodeState {
+                    node_index,
                     origin,
                     deadline: node.poll_deadline(),
                     view,
-                    seen,
+                    facts_hash,
                 });
-                self.known.insert(key, id);
+                self.state_ids.insert(key, id);
                 id
             }
         };
@@ -209,8 +221,8 @@ impl Memo {
         id
     }
 
-    fn build(&self, site: usize) -> Node {
-        match Node::new(&self.plan, self.nodes[site].clone()) {
+    fn build(&self, node_index: usize) -> Node {
+        match Node::new(&self.plan, self.envs[node_index].clone()) {
             Ok(node) => node,
             Err(problems) => panic!("failed to build the stack: {problems:?}"),
         }
@@ -224,7 +236,7 @@ impl Memo {
             path.push((input, now));
             at = &self.states[from as usize];
         }
-        let mut node = self.build(at.site);
+        let mut node = self.build(at.node_index);
         for (input, now) in path.into_iter().rev() {
             feed(&mut node, &self.inputs[input as usize], now);
         }
@@ -237,7 +249,7 @@ impl Memo {
     /// Replays each such path, and follows one continuation for each of the state's next steps.
     /// Panics on a difference. Returns the number of steps compared.
     #[cfg(test)]
-    pub(super) fn compare(&mut self) -> usize {
+    pub(super) fn check_equivalence(&mut self) -> usize {
         let mut transitions: BTreeMap<StateId, Vec<(InputId, Time, Rc<Transition>)>> =
             BTreeMap::new();
         for ((state, input, now), step) in &self.steps {
@@ -245,20 +257,20 @@ impl Memo {
         }
         let alternative_paths = std::mem::take(&mut self.alternative_paths);
         let mut compared = 0;
-        for (joined, from, by, at) in alternative_paths {
-            for first in transitions.get(&joined).into_iter().flatten() {
+        for (reached, from, last_input, at) in alternative_paths {
+            for first in transitions.get(&reached).into_iter().flatten() {
                 let mut node = self.replay(from);
-                feed(&mut node, &self.inputs[by as usize], at);
-                let mut on = Some(first);
-                while let Some((input, now, step)) = on {
+                feed(&mut node, &self.inputs[last_input as usize], at);
+                let mut next = Some(first);
+                while let Some((input, now, step)) = next {
                     let (facts, sent) = feed(&mut node, &self.inputs[*input as usize], *now);
-                    let site = self.states[step.to as usize].site;
-                    let sent = sent.into_iter().flat_map(|(c, b)| self.packets(site, c, &b));
+                    let node_index = self.states[step.to as usize].node_index;
+                    let sent = sent.into_iter().flat_map(|(c, b)| self.packets(node_index, c, &b));
                     let sent: Vec<InputId> = sent.collect();
                     assert_eq!(sent, step.packets, "{:?}", self.input(*input));
                     assert_eq!(format!("{facts:?}"), format!("{:?}", step.facts));
                     compared += 1;
-                    on = transitions.get(&step.to).and_then(|all| all.get(compared % all.len()));
+                    next = transitions.get(&step.to).and_then(|all| all.get(compared % all.len()));
                 }
             }
         }
@@ -266,12 +278,12 @@ impl Memo {
     }
 }
 
-/// Returns the hash `seen` extended by `fact`. The hash must distinguish all histories that the
+/// Returns the hash `facts_hash` extended by `fact`. The hash must distinguish all histories that the
 /// oracles could judge differently, so it covers the order of the facts and, for a
 /// `FlushIncomplete`, also its time.
-fn seen_after(seen: u64, fact: &EventKind, now: Time) -> u64 {
+fn extend_facts_hash(facts_hash: u64, fact: &EventKind, now: Time) -> u64 {
     let mut h = DefaultHasher::new();
-    (seen, format!("{fact:?}")).hash(&mut h);
+    (facts_hash, format!("{fact:?}")).hash(&mut h);
     if matches!(fact, EventKind::Trace(Trace::FlushIncomplete { .. })) {
         now.0.hash(&mut h);
     }
@@ -280,14 +292,14 @@ fn seen_after(seen: u64, fact: &EventKind, now: Time) -> u64 {
 
 /// Returns the hash of a node's serialized state.
 fn state_hash(node: &Node) -> u64 {
-    struct Hashed(DefaultHasher);
-    impl Write for Hashed {
+    struct HashWriter(DefaultHasher);
+    impl Write for HashWriter {
         fn write_str(&mut self, s: &str) -> fmt::Result {
             self.0.write(s.as_bytes());
             Ok(())
         }
     }
-    let mut h = Hashed(DefaultHasher::new());
+    let mut h = HashWriter(DefaultHasher::new());
     let written = node.write_state(&mut h);
     debug_assert!(written.is_ok(), "writing to a hasher cannot fail");
     h.0.finish()

@@ -1,33 +1,34 @@
-//! The documented limits that an oracle may cite when it exempts a case.
+//! The documented exemptions that an oracle may cite when it exempts a case.
 
 use std::fmt;
 
-macro_rules! limits {
+macro_rules! exemptions {
     ($($(#[$doc:meta])* $name:ident = $anchor:literal,)*) => {
-        /// A limit or known defect that has its own heading in `docs/reference/guarantees.md`.
+        /// A documented exemption from an invariant: a limitation or known defect that has its own
+        /// heading in `docs/reference/guarantees.md`.
         ///
         /// An oracle cannot exempt a case without naming one; see [`tally`](super::tally).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Limit {
+        pub enum Exemption {
             $($(#[$doc])* $name,)*
         }
 
-        impl Limit {
-            /// Every limit.
-            pub const ALL: &[Limit] = &[$(Limit::$name,)*];
+        impl Exemption {
+            /// Every exemption.
+            pub const ALL: &[Exemption] = &[$(Exemption::$name,)*];
 
             /// Returns the anchor of the heading in `docs/reference/guarantees.md`.
             #[must_use]
             pub fn anchor(self) -> &'static str {
                 match self {
-                    $(Limit::$name => $anchor,)*
+                    $(Exemption::$name => $anchor,)*
                 }
             }
         }
     };
 }
 
-limits! {
+exemptions! {
     /// Sender and receiver did not stay in a common view.
     SeparatedMembers = "separated-members",
     /// The sender crashed, so its last messages may not reach any member.
@@ -112,7 +113,7 @@ limits! {
     FencingTokenReset = "fencing-tokens-can-decrease",
 }
 
-impl fmt::Display for Limit {
+impl fmt::Display for Exemption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.anchor())
     }
@@ -129,13 +130,16 @@ mod tests {
     }
 
     #[test]
-    fn every_limit_has_a_heading_in_the_guarantees() {
+    fn every_exemption_has_a_heading_in_the_guarantees() {
         let page = include_str!("../../../../docs/reference/guarantees.md");
-        let headings = page.lines().filter_map(|l| l.strip_prefix("### "));
+        let headings = page.lines().filter_map(|line| line.strip_prefix("### "));
         let anchors: Vec<String> = headings.map(anchor).collect();
-        for limit in Limit::ALL {
-            let n = anchors.iter().filter(|a| *a == limit.anchor()).count();
-            assert_eq!(n, 1, "docs/reference/guarantees.md needs exactly one heading for #{limit}");
+        for exemption in Exemption::ALL {
+            let n = anchors.iter().filter(|a| *a == exemption.anchor()).count();
+            assert_eq!(
+                n, 1,
+                "docs/reference/guarantees.md needs exactly one heading for #{exemption}"
+            );
         }
     }
 }

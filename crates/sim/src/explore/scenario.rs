@@ -1,0 +1,189 @@
+//! The scenario to explore, and the construction of the state from which the search starts.
+//!
+//! A `Scenario` is only a description: it selects the member that crashes. `Scenario::set_up` runs
+//! real nodes up to that crash and returns the resulting `InitialState`.
+
+use super::cache::StateCache;
+use super::global::{GlobalState, record};
+use super::input::Input;
+use crate::history::{EventKind, Fact, History, MessageId, SentMessage};
+use crate::network::Host;
+use crate::{addresses, payload};
+use rgroups_core::node::{Bound, NodeEnv};
+use rgroups_core::plan::StackPlan;
+use rgroups_core::types::capabilities;
+use rgroups_core::{Duration, Rng};
+
+/// The member that crashes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Victim {
+    /// A member other than the coordinator.
+    Member,
+    /// The coordinator, which another member must replace.
+    Coordinator,
+}
+
+/// A group of four in which one member has crashed. Each survivor has received a different subset
+/// of its last messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scenario {
+    /// The crashed member.
+    pub victim: Victim,
+    /// A deliberate protocol bug to enable.
+    #[cfg(feature = "mutants")]
+    pub mutant: Option<rgroups_core::stack::mutants::Mutant>,
+}
+
+/// The victim's messages (1 to 6) that each survivor received. Message 4 is out of band, so the
+/// third survivor delivers it immediately. No survivor received message 5.
+const RECEIVED: [&[usize]; 3] = [&[1, 2, 6], &[1, 2, 3], &[1, 4]];
+/// The position (from 1) of the message that is sent out of band, exempt from FIFO order.
+const OUT_OF_BAND: usize = 4;
+/// Number of multicasts that the victim sends before it crashes.
+const MESSAGES: usize = 6;
+
+/// The starting point of the search: the state just after the victim crashed, before the survivors
+/// learn of it.
+#[derive(Debug)]
+pub(super) struct InitialState {
+    /// Runs the nodes and caches their states and transitions. The search keeps adding to it.
+    pub(super) cache: StateCache,
+    /// The current state of each node, the packets in flight and the simulated time.
+    pub(super) global: GlobalState,
+    /// The events recorded during setup, as input for the oracles (invariant checkers).
+    pub(super) history: History,
+}
+
+impl Scenario {
+    /// Creates a scenario with the unmodified protocols.
+    #[must_use]
+    pub fn new(victim: Victim) -> Self {
+        Self {
+            victim,
+            #[cfg(feature = "mutants")]
+            mutant: None,
+        }
+    }
+
+    /// Forms the group, delivers the victim's multicasts as listed in `RECEIVED`, and crashes the
+    /// victim.
+    pub(super) fn set_up(&self) -> InitialState {
+        let unneeded =
+            ["MERGE3", "FD_SOCK2", "FD_ALL3", "VERIFY_SUSPECT2", "UFC", "MFC", "FRAG2", "RSVP"];
+        let plan = unneeded.into_iter().fold(StackPlan::udp(), |plan, p| plan.without(p));
+        let capabilities = plan.capabilities();
+        let mut initial = InitialState {
+            cache: StateCache::new(plan),
+            global: GlobalState::new(),
+            history: History::default(),
+        };
+        let mut rng = Rng::new(7);
+        for (i, name) in ["A", "B", "C", "D"].into_iter().enumerate() {
+            initial.start(name, capabilities, &mut rng);
+            let all_have_full_view = |w: &GlobalState, cache: &StateCache| {
+                let has = |at: usize| cache.view(w.nodes[at].state).map(|v| v.members.len());
+                (0..=i).all(|at| has(at) == Some(i + 1))
+            };
+            assert!(
+                initial.run_until(Duration::from_secs(30), all_have_full_view),
+                "{name} failed to join"
+            );
+        }
+        // Let the remaining join traffic (acknowledgements, announcements) finish.
+        initial.run_until(Duration::from_secs(3), |_, _| false);
+        initial.global.packets.clear();
+        #[cfg(feature = "mutants")]
+        if let Some(mutant) = self.mutant {
+            (0..initial.global.nodes.len())
+                .for_each(|at| initial.apply_input(at, Input::Mutant(mutant)));
+        }
+        let victim = match self.victim {
+            Victim::Member => initial.global.nodes.len() - 1,
+            Victim::Coordinator => 0,
+        };
+        let survivors: Vec<u8> = (0_u8..)
+            .take(initial.global.nodes.len())
+            .filter(|i| usize::from(*i) != victim)
+            .collect();
+        for n in 1..=MESSAGES {
+            initial.send(victim, n == OUT_OF_BAND);
+            let InitialState { cache, global, .. } = &mut initial;
+            global.packets.retain(|p| match cache.input(*p) {
+                Input::Packet { to, .. } => {
+                    let index = survivors.iter().position(|s| s == to);
+                    index.is_some_and(|i| RECEIVED[i].contains(&n))
+                }
+                _ => false,
+            });
+            initial.run_until(Duration::ZERO, |w, _| w.packets.is_empty());
+            initial.global.packets.clear();
+        }
+        let InitialState { cache, global, history } = &mut initial;
+        global.crash(victim, cache, &mut |at, node_index, event| {
+            record(history, at, node_index, &event)
+        });
+        global.start_timeout();
+        initial
+    }
+}
+
+impl InitialState {
+    /// Creates a node and starts connecting it to the group.
+    fn start(&mut self, name: &str, capabilities: u32, rng: &mut Rng) {
+        let host = Host(self.global.nodes.len());
+        let id = capabilities::make(rng, capabilities);
+        let bound = Bound { transport: addresses::transport(host), listeners: Vec::new() };
+        let seed = rng.next_u64();
+        let env = NodeEnv { local: id, name: name.into(), bound, seed, tracing: true };
+        let incarnation = self.history.add_incarnation(host, name.to_owned(), id);
+        self.history.facts.push(Fact {
+            at: self.global.now,
+            incarnation: Some(incarnation),
+            event: EventKind::Started,
+        });
+        let state = self.cache.add(env);
+        let InitialState { cache, global, history } = self;
+        global.start(state, cache, &mut |at, node_index, event| {
+            record(history, at, node_index, &event)
+        });
+    }
+
+    /// Applies `input` to the node with index `at`, and records the resulting events.
+    fn apply_input(&mut self, at: usize, input: Input) {
+        let InitialState { cache, global, history } = self;
+        global.apply_input(at, input, cache, &mut |at, node_index, event| {
+            record(history, at, node_index, &event)
+        });
+    }
+
+    /// Runs without faults until `done` holds. Returns whether it holds within `limit`.
+    fn run_until(
+        &mut self,
+        limit: Duration,
+        done: impl Fn(&GlobalState, &StateCache) -> bool,
+    ) -> bool {
+        let InitialState { cache, global, history } = self;
+        let mut observer = |at, node_index, event| record(history, at, node_index, &event);
+        global.run_until(limit, cache, &mut observer, done)
+    }
+
+    /// Sends a multicast from node `at`.
+    fn send(&mut self, at: usize, oob: bool) {
+        let id = MessageId(self.history.messages.len() as u32);
+        let sender = crate::connections::Incarnation(at);
+        self.history.messages.push(SentMessage {
+            sender,
+            to: None,
+            ordered: !oob,
+            reliable: true,
+            no_fc: false,
+            loopback: true,
+            size: payload::SMALLEST,
+            sync: None,
+        });
+        let sent =
+            Fact { at: self.global.now, incarnation: Some(sender), event: EventKind::Sent(id) };
+        self.history.facts.push(sent);
+        self.apply_input(at, Input::Send { id, oob });
+    }
+}
