@@ -498,8 +498,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0813",
         None,
-        "the called member did not execute an RPC, to keep the caller's order: it had just \
-         copied application state that includes the caller's later messages but not this RPC",
+        "the called member skipped an RPC: a state transfer had already applied later \
+         messages from the caller, so the RPC would have run out of order",
         "repeat the RPC for that member; the first request had no effect there",
     ),
     code(

@@ -5,6 +5,9 @@
 //! False alarms are checked too, as `C11b/event`: raising `NotSynchronous` is a violation unless
 //! deliveries differed or a documented exemption applied. The statistics count every synchronous
 //! view change as a case, with or without the event.
+//!
+//! A *tail* is the last multicasts of a member that has left the view. A *position* is an index
+//! into the recorded history of the run, whose entries are called facts.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
@@ -120,11 +123,11 @@ fn false_event(
         views.take_while(|id| id.id < view.id.id).last()
     };
     let own = h.id(incarnation);
-    let came_from_elsewhere = || {
+    let peer_had_other_previous_view = || {
         let same_side = members.iter().filter(|member| view.together(own, h.id(**member)));
         same_side.filter_map(|member| previous_of(*member)).any(|id| id != previous.id)
     };
-    let went_elsewhere =
+    let peer_never_installed_view =
         || members.iter().any(|member| h.views_of(*member).iter().all(|(_, v)| v.id != view.id));
     let flush_incomplete = || {
         let is_event =
@@ -151,7 +154,7 @@ fn false_event(
         (c.ordered && follows_merge()).then_some(Exemption::OrderedOnBothSides)
     } else if timed_out && was_unreachable(h, faults, &members, since, until) {
         Some(Exemption::UnsynchronizedView)
-    } else if timed_out && went_elsewhere() || came_from_elsewhere() {
+    } else if timed_out && peer_never_installed_view() || peer_had_other_previous_view() {
         Some(Exemption::ConcurrentViews)
     } else if flush_incomplete() {
         Some(Exemption::UnknownTail)

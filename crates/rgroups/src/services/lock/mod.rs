@@ -144,7 +144,7 @@ pub enum LockError {
         limit: u64,
     },
     /// The lock was lost before it was released.
-    #[error("the lock was lost before it was released")]
+    #[error("the lock was lost before it was released; another member may hold it now")]
     Lost,
 }
 
