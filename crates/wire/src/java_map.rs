@@ -208,7 +208,8 @@ const FIELD: &str = "serialised map";
 /// Decodes the entries of a `java.util.HashMap` from a Java serialisation stream.
 ///
 /// # Errors
-/// Fails if the stream is malformed, is not a `HashMap`, or contains an unsupported class.
+/// Fails if the stream is malformed, is not a `java.util.HashMap`, or contains an unsupported
+/// class.
 pub fn read(stream: &Bytes) -> Decoded<Vec<(Value, Value)>> {
     let mut r = StreamReader { r: Reader::new(stream.clone()), referents: Vec::new() };
     if r.r.take(STREAM.len(), FIELD)? != STREAM || r.r.u8(FIELD)? != OBJECT {
